@@ -5,10 +5,12 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"os"
 	"time"
 
 	"github.com/containernetworking/cni/pkg/skel"
@@ -27,7 +29,7 @@ const (
 
 func main() {
 	nothing := func(*skel.CmdArgs) error { return nil }
-	skel.PluginMainFuncs(skel.CNIFuncs{Add: add, Check: nothing, Del: nothing, GC: nothing, Status: nothing},
+	skel.PluginMainFuncs(skel.CNIFuncs{Add: func(a *skel.CmdArgs) error { return add(a, agentSocket, addTime, os.Stdout) }, Check: nothing, Del: nothing, GC: nothing, Status: nothing},
 		version.VersionsStartingFrom("0.3.0"), "CNI overlayd-policy plugin")
 }
 
@@ -38,13 +40,16 @@ type request struct {
 	IPs  []string `json:"ips"`
 }
 
-func add(a *skel.CmdArgs) error {
+func add(a *skel.CmdArgs, socket string, patience time.Duration, out io.Writer) error {
 	var conf types.PluginConf
+	var own struct {
+		Optional bool // the node knew no policy when it wrote the conflist
+	}
 	var args struct {
 		types.CommonArgs
 		K8S_POD_NAMESPACE, K8S_POD_NAME, K8S_POD_UID types.UnmarshallableString
 	}
-	err := json.Unmarshal(a.StdinData, &conf)
+	err := cmp.Or(json.Unmarshal(a.StdinData, &conf), json.Unmarshal(a.StdinData, &own))
 	if err == nil && a.Args != "" {
 		err = types.LoadArgs(a.Args+";IgnoreUnknown=true", &args)
 	}
@@ -63,32 +68,40 @@ func add(a *skel.CmdArgs) error {
 		for _, ip := range result.IPs {
 			req.IPs = append(req.IPs, ip.Address.IP.String())
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), addTime)
+		ctx, cancel := context.WithTimeout(context.Background(), patience)
 		defer cancel()
-		if err := admit(ctx, agentSocket, req); err != nil {
+		if err := admit(ctx, socket, req, own.Optional); err != nil {
 			return types.NewError(types.ErrTryAgainLater, "the pod waits for its NetworkPolicies", err.Error()+": see the log of this node's overlayd pod")
 		}
 	}
-	return types.PrintResult(result, conf.CNIVersion)
+	printed, err := result.GetAsVersion(conf.CNIVersion)
+	if err != nil {
+		return err
+	}
+	return printed.PrintTo(out)
 }
 
-// admit waits for an agent that does not run.
-func admit(ctx context.Context, socket string, r request) error {
+// admit waits for an agent that does not run or is still starting, unless its answer is optional.
+func admit(ctx context.Context, socket string, r request, optional bool) error {
 	client := &http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", socket)
 	}}}
 	body, _ := json.Marshal(r) // strings always encode
-	for ; ; time.Sleep(retryPause) {
+	for why := fmt.Errorf("overlayd-kube does not answer on %s", socket); ; time.Sleep(retryPause) {
 		req, err := http.NewRequestWithContext(ctx, http.MethodPost, admitURL, bytes.NewReader(body))
 		if err != nil {
 			return err
 		}
 		req.Header.Set("Content-Type", "application/json")
-		res, err := client.Do(req)
-		if err == nil {
-			return verdict(res)
+		if res, err := client.Do(req); err == nil {
+			if why = verdict(res); res.StatusCode != http.StatusServiceUnavailable {
+				return why
+			}
+		}
+		if optional {
+			return nil
 		} else if ctx.Err() != nil {
-			return fmt.Errorf("overlayd-kube does not answer on %s", socket)
+			return why
 		}
 	}
 }
@@ -100,5 +113,5 @@ func verdict(res *http.Response) error {
 	}
 	var refusal struct{ Message string }
 	_ = json.NewDecoder(io.LimitReader(res.Body, 4096)).Decode(&refusal) // the status remains
-	return fmt.Errorf("%s", cmp.Or(refusal.Message, res.Status))
+	return errors.New(cmp.Or(refusal.Message, res.Status))
 }

@@ -16,7 +16,8 @@
 //	forward.go    asks package forward to accept the pods
 //	problems.go   log lines and Events
 //	doctor.go     doctor's findings as Events
-//	policy.go     passes NetworkPolicies to the daemon, by package netpol, and admits new pods
+//	policy.go     passes NetworkPolicies to the daemon, by package netpol
+//	admit.go      holds a new pod until its rules are in place
 //	policymode.go whether they are enforced, and the problems if not
 //	workloads.go  answers the daemon's questions about pods and Services
 //	uninstall.go  cleans a node

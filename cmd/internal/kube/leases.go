@@ -43,6 +43,12 @@ func leases(dir string) (all []lease) {
 	return all
 }
 
+// leased reports whether a pod of this node has an address.
+func leased(a netip.Addr) bool {
+	files, _ := filepath.Glob(filepath.Join(leaseDir, "*", a.String())) // the pattern is valid
+	return len(files) > 0
+}
+
 var sandboxID = regexp.MustCompile(`^[0-9a-f]{64}\b`)
 
 // sandbox returns the runtime's ID of the pod's sandbox, or "".

@@ -45,9 +45,9 @@ type podNetwork struct {
 	shapes   bool // the kernel has what the plugin bandwidth needs
 	forward  podForwarding
 
-	writing    sync.Mutex // the conflist
-	configured bool       // by this process, which has thus installed its plugins
-	gate       *bool      // whether the conflist has the plugin overlayd-policy; nil = not known yet
+	writing    sync.Mutex          // the conflist
+	configured bool                // by this process, which has thus installed its plugins
+	gate       *cniconf.PolicyGate // nil = not known yet
 }
 
 func conflist() string { return cniconf.File(confDir, networkName) }
@@ -174,18 +174,18 @@ func (p *podNetwork) configure() error {
 }
 
 // setGate makes new pods wait for their policies, or ends that. It does not wait for the next reconcile.
-func (p *podNetwork) setGate(on bool) error {
+func (p *podNetwork) setGate(gate cniconf.PolicyGate) error {
 	p.writing.Lock()
 	defer p.writing.Unlock()
-	changed := p.gate == nil || *p.gate != on
-	if p.gate = &on; !changed || !p.configured {
+	changed := p.gate == nil || *p.gate != gate
+	if p.gate = &gate; !changed || !p.configured {
 		return nil
 	}
 	list, err := cniconf.Read(conflist())
 	if err != nil || list.PTP() == nil {
 		return err
 	}
-	list.SetPolicyGate(on)
+	list.SetPolicyGate(gate)
 	return list.Write()
 }
 

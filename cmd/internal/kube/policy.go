@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"reflect"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -15,7 +13,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/fields"
 
-	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/cni/cniconf"
 	"github.com/overlayd/overlayd/cmd/internal/kube/netpol"
 	"github.com/overlayd/overlayd/cmd/internal/netpolicy"
 	"github.com/overlayd/overlayd/controlplane/api"
@@ -27,10 +25,8 @@ import (
 const (
 	// A pass rests as long as it took, up to longestRest. So constant changes in a large cluster cost half a core at most.
 	longestRest = 300 * time.Millisecond
-	// admitTime is how long a new pod waits for its rules. The kubelet then tries again.
-	admitTime = 20 * time.Second
-	// confirmTime is how long it waits for the API server to confirm its namespace's policies. The cache decides after that.
-	confirmTime = 2 * time.Second
+	// lingerCheck is the interval of passes while a deleted pod still has its address.
+	lingerCheck = time.Second
 )
 
 // enforcer passes the NetworkPolicies to the daemon. It watches Pods and Namespaces only while there are policies.
@@ -39,8 +35,7 @@ type enforcer struct {
 	daemon   *api.Client
 	problems *problems
 	file     string
-	// gate says whether new pods have to wait for AdmitPod.
-	gate func(on bool) error
+	gate     func(cniconf.PolicyGate) error // makes new pods wait for AdmitPod
 
 	mu      sync.Mutex // held during a pass
 	mode    policyMode // "" until run
@@ -48,6 +43,7 @@ type enforcer struct {
 	claims  netpol.Claims
 	written *policy.World
 	loaded  bool // the daemon has confirmed written
+	lingers bool // written has a deleted pod
 }
 
 // podWatch has the caches of all Pods and Namespaces.
@@ -78,7 +74,7 @@ func (e *enforcer) watchPods(ctx context.Context) *podWatch {
 func (e *enforcer) run(ctx context.Context, mode policyMode) {
 	former, _ := netpolicy.ReadPods(e.file) // a damaged file is replaced
 	e.mu.Lock()
-	e.mode, e.claims = mode, netpol.ClaimsOf(former)
+	e.mode, e.claims, e.written = mode, netpol.ClaimsOf(former), former
 	e.mu.Unlock()
 	retry := loop.Backoff{Min: 50 * time.Millisecond, Max: time.Second}
 	loop.Run(ctx, e.kube.policyChanged, func() time.Duration {
@@ -86,6 +82,7 @@ func (e *enforcer) run(ctx context.Context, mode policyMode) {
 		e.mu.Lock()
 		e.follow(ctx)
 		err := e.pass(ctx)
+		lingers := e.lingers
 		e.mu.Unlock()
 		if ctx.Err() == nil {
 			e.problems.set("policy", err)
@@ -93,7 +90,9 @@ func (e *enforcer) run(ctx context.Context, mode policyMode) {
 		if loop.Sleep(ctx, min(time.Since(begin), longestRest)); err != nil {
 			return retry.Fail(time.Now())
 		}
-		retry.Reset()
+		if retry.Reset(); lingers {
+			return lingerCheck
+		}
 		return loop.Idle
 	})
 }
@@ -116,13 +115,14 @@ func (e *enforcer) pass(ctx context.Context) error {
 		return errWaiting
 	}
 	w, needed := new(policy.World), e.needed()
-	gated := e.gate(needed && e.mode == policyEnforce)
+	gated := e.gate(e.mode.gate(needed))
 	if needed {
 		if e.pods == nil || !e.pods.pods.HasSynced() || !e.pods.namespaces.HasSynced() {
 			return errors.Join(gated, errWaiting)
 		}
 		w = e.world()
 	}
+	e.lingers = needed && netpol.Linger(w, e.written, leased)
 	if !reflect.DeepEqual(w, e.written) {
 		if err := netpolicy.WritePods(e.file, w); err != nil {
 			return err
@@ -162,60 +162,4 @@ func (e *enforcer) world() *policy.World {
 	}
 	w.Subjects = netpol.Subjects(pods, e.claims, e.kube.node)
 	return w
-}
-
-// AdmitPod implements overlayd.v1.OrchestratorService.
-func (e *enforcer) AdmitPod(ctx context.Context, req *overlaydv1.AdmitPodRequest) (*overlaydv1.AdmitPodResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, admitTime)
-	defer cancel()
-	namespace, _, _ := strings.Cut(req.Name, "/")
-	e.awaitPolicies(ctx, namespace)
-	var err error
-	if !loop.Until(ctx, 25*time.Millisecond, func() bool { err = e.admit(ctx, req); return err == nil }) {
-		if errors.Is(err, errWaiting) {
-			err = errors.New("the agent has not read the pod and the policies from the API server yet")
-		}
-		return nil, api.Errorf(api.Unavailable, "", "%w", err)
-	}
-	return new(overlaydv1.AdmitPodResponse), nil
-}
-
-// awaitPolicies waits until the cache has the policies that were created before a pod. Watches of different resources have no order.
-func (e *enforcer) awaitPolicies(ctx context.Context, namespace string) {
-	ctx, cancel := context.WithTimeout(ctx, confirmTime)
-	defer cancel()
-	_ = each(ctx, e.kube.networking, "networkpolicies", namespace, func(current *networkingv1.NetworkPolicy) { // see confirmTime
-		loop.Until(ctx, 5*time.Millisecond, func() bool {
-			o, _, _ := e.kube.policies.Get(current)
-			cached, _ := o.(*networkingv1.NetworkPolicy)
-			return cached != nil && cached.UID == current.UID && cached.Generation >= current.Generation
-		})
-	})
-}
-
-func (e *enforcer) admit(ctx context.Context, req *overlaydv1.AdmitPodRequest) error {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	switch {
-	case e.mode == "", e.mode == policyEnforce && !e.kube.policies.HasSynced():
-		return errWaiting
-	case e.mode != policyEnforce || !e.needed():
-		return nil
-	case e.pods == nil:
-		return errWaiting
-	}
-	o, _, _ := e.pods.pods.GetByKey(req.Name)
-	pod, _ := o.(*netpol.Pod)
-	if pod == nil || pod.Inactive || !slices.Contains([]string{"", string(pod.UID), pod.StaticUID}, req.Uid) {
-		return errWaiting
-	}
-	if _, known, _ := e.pods.namespaces.GetByKey(pod.Namespace); !known {
-		return errWaiting
-	}
-	e.claims.Add(pod, convert.Addrs(req.Ips))
-	if err := e.pass(ctx); err != nil {
-		e.kube.policyChanged.Notify() // which retries
-		return fmt.Errorf("its rules are not in place: %w", err)
-	}
-	return nil
 }

@@ -2,6 +2,7 @@ package kube
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"regexp"
@@ -11,6 +12,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/overlayd/overlayd/cmd/internal/cni/cniconf"
 	"github.com/overlayd/overlayd/internal/firewall"
 )
 
@@ -26,6 +28,17 @@ const (
 const policyVariable = "OVERLAYD_POLICY"
 
 var policyModes = []policyMode{policyEnforce, policyAudit, policyOff}
+
+// gate returns how new pods wait. Before the first policy they ask the agent too, because it may not have seen that policy yet.
+func (m policyMode) gate(havePolicies bool) cniconf.PolicyGate {
+	switch {
+	case m != policyEnforce:
+		return cniconf.NoGate
+	case havePolicies:
+		return cniconf.RequiredGate
+	}
+	return cniconf.OptionalGate
+}
 
 // choosePolicyMode returns the mode for the life of this process. Without the variable, a node keeps its mode, and a new node takes
 // that of the others. Policies had no effect before release 0.4.0, so its upgrade must not begin to deny.
@@ -80,10 +93,12 @@ func (p *policyCheck) reconcile(context.Context) error {
 		return nil
 	}
 	text, remedy := "nothing enforces them", "run `kubectl -n "+p.kube.namespace+" set env daemonset/overlayd -c agent "+policyVariable+"=enforce`"
+	var unaudited error
 	if p.mode == policyAudit {
+		unaudited = tooOld(p.kube.cachedNodes())
 		text, remedy = "overlayd only audits them", "see what they would deny with `overlayctl policy denials` on each node, and then "+remedy
 	}
-	return &problem{"PolicyNotEnforced", "NetworkPolicies exist, but " + text + " on this node, so its pods accept all connections", remedy}
+	return errors.Join(&problem{"PolicyNotEnforced", "NetworkPolicies exist, but " + text + " on this node, so its pods accept all connections", remedy}, unaudited)
 }
 
 // tooOld names the nodes whose agents know no policy.
@@ -98,6 +113,6 @@ func tooOld(nodes []*corev1.Node) error {
 		return nil
 	}
 	slices.Sort(names)
-	return &problem{"PolicyNodeTooOld", fmt.Sprintf("NetworkPolicies are not enforced on these nodes, whose overlayd is older than 0.4.0: %.300s", strings.Join(names, ", ")),
+	return &problem{"PolicyNodeTooOld", fmt.Sprintf("NetworkPolicies are neither enforced nor audited on these nodes, whose overlayd is older than 0.4.0: %.300s", strings.Join(names, ", ")),
 		"finish the rollout of the DaemonSet"}
 }

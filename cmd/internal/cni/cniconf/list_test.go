@@ -158,3 +158,18 @@ func TestSetBandwidth(t *testing.T) {
 		}
 	}
 }
+
+func TestSetPolicyGate(t *testing.T) {
+	entries := map[PolicyGate]string{NoGate: "", OptionalGate: `,{"optional":true,"type":"overlayd-policy"}`, RequiredGate: `,{"optional":false,"type":"overlayd-policy"}`}
+	for _, before := range entries {
+		for gate, after := range entries {
+			list := new(List)
+			if err := list.parse([]byte(`{"plugins":[{"type":"ptp"}` + before + `]}`)); err != nil {
+				t.Fatal(err)
+			}
+			if list.SetPolicyGate(gate); asJSON(list.plugins) != `[{"type":"ptp"}`+after+`]` {
+				t.Errorf("%q, %v: got %s", before, gate, asJSON(list.plugins))
+			}
+		}
+	}
+}

@@ -115,14 +115,27 @@ func (c *List) SetBandwidth(on bool) {
 	}
 }
 
+// PolicyGate says whether the plugin overlayd-policy holds new pods.
+type PolicyGate int
+
+// The values of PolicyGate.
+const (
+	NoGate       PolicyGate = iota
+	OptionalGate            // pods start if no agent answers
+	RequiredGate
+)
+
 // SetPolicyGate adds the plugin overlayd-policy to the chain, or removes it.
-func (c *List) SetPolicyGate(on bool) {
+func (c *List) SetPolicyGate(gate PolicyGate) {
 	const kind = "overlayd-policy"
-	if !on {
+	if gate == NoGate {
 		c.plugins = slices.DeleteFunc(c.plugins, isPlugin(kind))
-	} else if c.plugin(kind) == nil {
+		return
+	}
+	if c.plugin(kind) == nil {
 		c.plugins = append(c.plugins, map[string]any{"type": kind})
 	}
+	c.plugin(kind)["optional"] = gate == OptionalGate
 }
 
 // RoutedVersions looks for the plugins of the CNI project, and returns the versions of CNI that all of them know, oldest first. At

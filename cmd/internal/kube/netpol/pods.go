@@ -54,6 +54,11 @@ func Trim(p *corev1.Pod) *Pod {
 	return out
 }
 
+// Is reports whether this is the pod that the kubelet starts, and not a former one of its name. Some runtimes pass no UID.
+func (p *Pod) Is(uid string) bool {
+	return !p.Inactive && (uid == "" || uid == string(p.UID) || uid == p.StaticUID)
+}
+
 // Claims has the addresses that the CNI plugin has reported for this node's pods, by UID. The API has them only after the pod's start.
 type Claims map[string]claim
 
@@ -124,4 +129,27 @@ func Subjects(pods []*Pod, claims Claims, node string) []policy.Subject {
 		}
 	}
 	return subjects
+}
+
+// Linger adds the local pods that w has lost, for as long as their addresses are in use. A pod that is deleted without a grace period
+// runs on for a while, and must stay isolated. former may be nil. Linger reports whether it has added one.
+func Linger(w, former *policy.World, inUse func(netip.Addr) bool) (added bool) {
+	if former == nil {
+		return false
+	}
+	known := map[string]bool{}
+	for i := range w.Subjects {
+		if s := &w.Subjects[i]; s.Local {
+			known[s.ID] = true
+		}
+	}
+	for _, s := range former.Subjects {
+		if !s.Local || known[s.ID] || slices.ContainsFunc(s.Addresses, func(a netip.Addr) bool { return !inUse(a) || w.At(a) != nil }) {
+			continue
+		}
+		if w.Subjects, added = append(w.Subjects, s), true; w.Groups[s.Group] == nil {
+			w.Groups[s.Group] = former.Groups[s.Group]
+		}
+	}
+	return added
 }

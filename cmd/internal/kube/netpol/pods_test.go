@@ -1,0 +1,142 @@
+package netpol
+
+import (
+	"fmt"
+	"net/netip"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/overlayd/overlayd/internal/policy"
+)
+
+func TestTrim(t *testing.T) {
+	p := Trim(parse[corev1.Pod](t, `{metadata: {namespace: shop, name: db, uid: u, labels: {app: db}, annotations: {kubernetes.io/config.mirror: hash}},
+ spec: {nodeName: n1, containers: [{name: a, ports: [{name: sql, containerPort: 5432}, {containerPort: 1}]}, {name: b, ports: [{name: dns, containerPort: 53, protocol: UDP}]}],
+  initContainers: [{name: once, ports: [{name: ended, containerPort: 2}]}, {name: sidecar, restartPolicy: Always, ports: [{name: proxy, containerPort: 3}]}]},
+ status: {podIPs: [{ip: 10.244.0.2}, {ip: 'fd00::2'}], conditions: [{type: PodReadyToStartContainers, status: 'True', lastTransitionTime: '2026-01-01T00:00:00Z'}]}}`))
+	const want = "shop/db n1 map[app:db] [10.244.0.2 fd00::2] [{sql tcp 5432} {dns udp 53} {proxy tcp 3}] 2026"
+	if got := fmt.Sprintln(p.Namespace+"/"+p.Name, p.Node, p.Labels, p.Addresses, p.Ports, p.Started.UTC().Year()); got != want+"\n" {
+		t.Errorf("got %s", got)
+	}
+	for uid, want := range map[string]bool{"u": true, "hash": true, "": true, "successor": false} {
+		if p.Is(uid) != want {
+			t.Errorf("Is(%q) is not %v", uid, want)
+		}
+	}
+	for text, inactive := range map[string]bool{
+		"status: {phase: Pending}": false, "status: {phase: Running}": false, "metadata: {deletionTimestamp: '2026-01-01T00:00:00Z'}": false,
+		"status: {phase: Succeeded}": true, "status: {phase: Failed}": true, "spec: {hostNetwork: true}": true,
+	} {
+		if p := Trim(parse[corev1.Pod](t, text)); p.Inactive != inactive || p.Is("") == inactive {
+			t.Errorf("%s: got %+v", text, p)
+		}
+	}
+}
+
+func ips(last ...byte) (all []netip.Addr) {
+	for _, b := range last {
+		all = append(all, netip.AddrFrom4([4]byte{10, 244, 0, b}))
+	}
+	return all
+}
+
+// pod returns a pod of the node "here".
+func pod(name string, started int64, addresses ...byte) *Pod {
+	p := &Pod{Node: "here", Addresses: ips(addresses...), Started: time.Unix(started, 0)}
+	p.Namespace, p.Name, p.UID = "shop", name, types.UID(name)
+	return p
+}
+
+func owners(subjects []policy.Subject) string {
+	var texts []string
+	for _, s := range subjects {
+		for _, a := range s.Addresses {
+			texts = append(texts, fmt.Sprint(s.ID, "=", a.As4()[3]))
+		}
+	}
+	slices.Sort(texts)
+	return strings.Join(texts, " ")
+}
+
+func TestSubjects(t *testing.T) {
+	finished := pod("done", 9, 2)
+	finished.Inactive = true
+	type admitted struct {
+		*Pod
+		address byte
+	}
+	for _, c := range []struct {
+		name   string
+		claims []admitted
+		pods   []*Pod
+		want   string
+		left   int // claims
+	}{
+		{name: "no address yet", pods: []*Pod{pod("a", 1)}},
+		{name: "a finished pod lists its address", pods: []*Pod{finished, pod("a", 1, 2)}, want: "a=2"},
+		{name: "the later pod has a reused address", pods: []*Pod{pod("a", 1, 2, 3), pod("b", 2, 2)}, want: "a=3 b=2"},
+		{name: "in the same second", pods: []*Pod{pod("b", 1, 2), pod("a", 1, 2)}, want: "a=2"},
+		{"a claim comes before the status", []admitted{{pod("a", 1), 2}}, []*Pod{pod("a", 1)}, "a=2", 1},
+		{"a claim beats a later pod", []admitted{{pod("a", 1), 2}}, []*Pod{pod("a", 1), pod("b", 2, 2)}, "a=2", 1},
+		{"the status agrees", []admitted{{pod("a", 1), 2}}, []*Pod{pod("a", 1, 2)}, "a=2", 1},
+		{"a new sandbox", []admitted{{pod("a", 1, 2), 3}}, []*Pod{pod("a", 1, 2)}, "a=3", 1},
+		{"addresses swapped by a reboot", []admitted{{pod("a", 1, 2), 3}, {pod("b", 1, 3), 2}}, []*Pod{pod("a", 1, 2), pod("b", 1, 3)}, "a=3 b=2", 2},
+		{"a sandbox that the plugin has not seen", []admitted{{pod("a", 1), 2}}, []*Pod{pod("a", 1, 4)}, "a=4", 0},
+		{"the later claim wins", []admitted{{pod("a", 2, 2), 2}, {pod("b", 1), 2}}, []*Pod{pod("a", 2, 2), pod("b", 1)}, "b=2", 1},
+		{"a claim ends with its pod", []admitted{{pod("a", 1), 2}, {finished, 3}}, []*Pod{finished}, "", 0},
+	} {
+		claims := Claims{}
+		for _, x := range c.claims {
+			claims.Add(x.Pod, ips(x.address))
+		}
+		got := Subjects(c.pods, claims, "here")
+		if owners(got) != c.want || len(claims) != c.left {
+			t.Errorf("%s: got %s with the claims %v", c.name, owners(got), claims)
+		}
+		if slices.Reverse(c.pods); !reflect.DeepEqual(Subjects(c.pods, claims, "here"), got) {
+			t.Errorf("%s: the order of the cache matters", c.name)
+		}
+	}
+}
+
+func TestClaimsOutlastTheAgent(t *testing.T) {
+	local, remote, claims := pod("a", 1), pod("b", 1, 3), Claims{}
+	remote.Node = "there"
+	claims.Add(local, ips(2))
+	recovered := ClaimsOf(&policy.World{Subjects: Subjects([]*Pod{local, remote}, claims, "here")})
+	remote.Addresses = nil
+	if got := Subjects([]*Pod{local, remote}, recovered, "here"); owners(got) != "a=2" || !got[0].Local || len(ClaimsOf(nil)) > 0 {
+		t.Errorf("got %+v", got)
+	}
+}
+
+func TestLinger(t *testing.T) {
+	world := func(node string, pods ...*Pod) *policy.World {
+		return &policy.World{Subjects: Subjects(pods, Claims{}, node), Groups: map[string]policy.Labels{}}
+	}
+	for _, c := range []struct {
+		name, node string
+		now        []*Pod
+		inUse      bool
+		want       string
+	}{
+		{"a deleted pod runs on", "here", nil, true, "old=2"},
+		{"it has ended", "here", nil, false, ""},
+		{"it is on another node", "there", nil, true, ""},
+		{"its address is reused", "here", []*Pod{pod("new", 2, 2)}, true, "new=2"},
+		{"it has another address", "here", []*Pod{pod("old", 2, 3)}, true, "old=3"},
+	} {
+		w, former := world(c.node, c.now...), world(c.node, pod("old", 1, 2))
+		former.Groups["shop"] = policy.Labels{"team": "a"}
+		added := Linger(w, former, func(netip.Addr) bool { return c.inUse })
+		if owners(w.Subjects) != c.want || added != (c.want == "old=2") || added != (w.Groups["shop"]["team"] == "a") {
+			t.Errorf("%s: got %v and %+v", c.name, added, w)
+		}
+	}
+}
