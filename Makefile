@@ -195,9 +195,9 @@ bench-services: ## measure requests through a service address, and how fast a ch
 	$(GO) test $(TAGS) -run '^$$' -bench '^BenchmarkServices$$' -benchtime 1x -timeout 30m ./bench/interop
 
 .PHONY: bench-kubernetes
-bench-kubernetes: ## compare pods with containers under Flannel's devices, and count lost SYNs under SNAT (root)
+bench-kubernetes: ## compare pods with containers under Flannel's devices, count lost SYNs under SNAT, and measure network policy (root)
 	@$(need-root)
-	$(GO) test $(TAGS) -run '^$$' -bench '^BenchmarkKubernetes$$' -benchtime 1x -timeout 30m ./bench/internal/kubernetes
+	$(GO) test $(TAGS) -run '^$$' -bench '^BenchmarkKubernetes(Policy)?$$' -benchtime 1x -timeout 30m ./bench/internal/kubernetes
 
 .PHONY: lint lint-format lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-page lint-vteps lint-lessons lint-workflows
 lint: lint-format lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-page lint-vteps lint-lessons lint-workflows ## run gofmt, vet and staticcheck; check the layout, exported names, generated code, JavaScript, lessons and workflows

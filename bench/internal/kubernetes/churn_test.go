@@ -3,17 +3,13 @@
 package kubernetes
 
 import (
-	"cmp"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strconv"
 	"testing"
 
 	"github.com/overlayd/overlayd/controlplane/api"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
 // churn treats nodes as an autoscaler and a cloud do. It changes only hosts and Kubernetes, and runs no overlayctl.
@@ -55,10 +51,7 @@ var (
 
 // runChurn changes a cluster that installed has returned. OVERLAYD_SEED selects another history.
 func runChurn(of *cluster, steps int) {
-	seed, err := strconv.ParseUint(cmp.Or(os.Getenv("OVERLAYD_SEED"), "1"), 10, 64)
-	linktest.Must(of.t, err)
-	of.t.Logf("OVERLAYD_SEED=%d", seed)
-	c := &churn{cluster: of, random: rand.New(rand.NewPCG(seed, 0)), last: firstNodes}
+	c := &churn{cluster: of, random: seeded(of.t), last: firstNodes}
 	history := c.shuffled(firstRound)
 	for len(history) < steps {
 		history = append(history, c.shuffled(laterRound)...)

@@ -61,7 +61,7 @@ func newCluster(t testing.TB, modes ...string) *cluster {
 	t.Setenv("KUBECONFIG", c.dir+"/admin.conf")
 	t.Setenv("KUBECACHEDIR", c.dir+"/cache")
 	c.outside = openNamespace(t, os.Getpid())
-	sh(t, `cp testdata/* %[1]s; cd %[1]s
+	sh(t, `cp testdata/*.* %[1]s; cd %[1]s
 		ip link set lo up
 		ip link add switch up address 02:00:00:00:00:fe type bridge
 		sysctl -qew net.bridge.bridge-nf-call-ip{,6}tables=0

@@ -44,7 +44,7 @@ func isolated() error {
 	images, err := programtest.Once("images", func(dir string) error {
 		cmd := exec.Command("sh", "-ec", `make image IMAGEFILE="$0/overlayd.tar"
 			install -D "$(command -v busybox)" "$0/root/usr/bin/sleep"
-			cp "$0/root/usr/bin/sleep" "$0/root/usr/bin/httpd"
+			for name in httpd nc; do cp "$0/root/usr/bin/sleep" "$0/root/usr/bin/$name"; done
 			go run ./.ci/image localhost/sleep:1 "$(go env GOARCH)" "$0/root" sleep 86400 >"$0/sleep.tar"`, dir)
 		cmd.Dir, cmd.Env, cmd.Stderr = repository, programtest.Env(), os.Stderr
 		return cmd.Run()
@@ -52,7 +52,31 @@ func isolated() error {
 	if err != nil {
 		return fmt.Errorf("build the images: %w", err)
 	}
-	return hosttest.Isolate(imagesVariable + "=" + images)
+	env := []string{imagesVariable + "=" + images}
+	selected, _, _ := strings.Cut(flag.Lookup("test.run").Value.String(), "/")
+	for test, build := range builds {
+		if runs, _ := regexp.MatchString(selected, test); runs { // m.Run reports a bad pattern
+			dir, err := programtest.Once(test, build)
+			if err != nil {
+				return fmt.Errorf("build the programs of %s: %w", test, err)
+			}
+			env = append(env, test+"="+dir)
+		}
+	}
+	return hosttest.Isolate(env...)
+}
+
+// builds has what single tests need, by their names. It is built beforehand, because the new namespaces cannot download modules.
+var builds = map[string]func(dir string) error{}
+
+// built registers a script that fills the folder $0 for a test. The result returns that folder.
+func built(test, script string) func() string {
+	builds[test] = func(dir string) error {
+		cmd := exec.Command("bash", "-eo", "pipefail", "-c", script, dir)
+		cmd.Dir, cmd.Env, cmd.Stderr = repository, programtest.Env(), os.Stderr
+		return cmd.Run()
+	}
+	return func() string { return os.Getenv(test) }
 }
 
 // Nearly every line of these tests calls one of them.

@@ -40,6 +40,7 @@ func TestKubernetes(t *testing.T) {
 	s.step("explain", s.explain)
 	s.step("capture and live page", s.captureAndLive)
 	s.step("bandwidth", s.bandwidth)
+	s.policy()
 	s.step("rollout", s.rollout)
 	s.step("narrow path", s.narrowPath)
 }
@@ -140,9 +141,8 @@ func (s *story) forgedSources(t *testing.T) {
 
 func (s *story) explain(t *testing.T) {
 	expose(t, "empty", "app: none", 30003, "")
-	sh(t, `echo '---
-{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: deny}, spec: {podSelector: {}}}' | kubectl create -f -`)
 	s.nodes[3].sh(t, "iptables -I FORWARD -p tcp --dport 82 -j DROP")
+	defer s.nodes[3].sh(t, "iptables -D FORWARD -p tcp --dport 82 -j DROP")
 	for _, c := range [][2]string{
 		{"default/web0 default/web2:80 --send", `from default/web0 on n1 .* to default/web2 on n3 .* n3, pod default/web2: gets it.* a real one got its reply.* It arrives`},
 		{"web0 web3", `n1, pod default/web3: gets it.* It should arrive`},
@@ -181,9 +181,6 @@ func (s *story) captureAndLive(t *testing.T) {
 		}
 		return cmp.Or(err, has(fmt.Sprintln(rows...), `default/web2 n3 \[default/all default/one\]`))
 	})
-	awaitEvent(t, "n2", "PolicyNotEnforced", "kube-router")
-	awaitOutput(t, s.nodes[1].ctl()+"doctor", "NetworkPolicies exist")
-	sh(t, "kubectl delete networkpolicy deny")
 }
 
 // bandwidth checks that all bytes of a pod pass its qdiscs. It measures no rate, because containerd allows a burst of hundreds of megabytes.

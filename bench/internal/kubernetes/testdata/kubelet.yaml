@@ -7,6 +7,7 @@ authorization: {mode: AlwaysAllow}
 clusterDNS: [10.96.0.10]
 nodeStatusUpdateFrequency: 2s
 volumePluginDir: /var/lib/kubelet/flex
+staticPodPath: /var/lib/static
 # The node shares its kernel, memory and disk with the machine.
 protectKernelDefaults: true
 failSwapOn: false

@@ -1,0 +1,217 @@
+//go:build soak
+
+package kubernetes
+
+import (
+	"fmt"
+	"net/http"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/policy"
+	"github.com/overlayd/overlayd/vtep/link/linktest"
+)
+
+// install3 starts the nodes 1 to 3 with a manifest.
+func (c *cluster) install3(t testing.TB, file string) {
+	for i := 1; i <= 3; i++ {
+		c.boot(t, i, i)
+	}
+	sh(t, "kubectl apply -f %s", file)
+	c.settled(t)
+}
+
+// guarded closes x, except for yb.
+const guarded = "x {podSelector: {}, ingress: [{from: [{" + nsY + ", " + podB + "}]}], policyTypes: [Ingress, Egress]}"
+
+func guardedTable(f flow) bool { return f.from("x") || f.to("x") && !f.from("yb") }
+
+// TestKubernetesPolicyFaults checks that policies hold while parts of a node fail.
+func TestKubernetesPolicyFaults(t *testing.T) {
+	c := newCluster(t, proxyModes()...)
+	var g *grid
+	c.step("install", func(t *testing.T) { c.install3(t, manifest); g = c.grid(t) })
+	c.step("no agent and no policy", g.withoutAgent)
+	c.step("random policies", func(t *testing.T) { g.random(t, 200) })
+	c.step("reused address", g.reusedAddress)
+	c.step("deleted pod that runs on", g.deletedPod)
+	c.step("static pod", g.staticPod)
+	for _, program := range []string{"overlayd", "overlayd-kube"} {
+		c.step("dead "+program, func(t *testing.T) { g.dead(t, program) })
+	}
+	c.step("flushed ruleset", g.flushed)
+	c.step("rollout and metrics", g.rolloutAndMetrics)
+	c.step("encryption", func(t *testing.T) {
+		sh(t, "kubectl -n overlayd set env daemonset/overlayd -c agent OVERLAYD_ENCRYPT=true; %s", rolledOut)
+		for _, n := range c.nodes {
+			awaitOutput(t, n.ctl()+"network inspect pods -o json", `"encrypted": ?true`)
+		}
+		c.settled(t)
+		g.now(t, guardedTable)
+		g.truthTables(t)
+	})
+	c.step("reboot", g.rebooted)
+}
+
+// watch probes until change returns. Allowed packets may be lost meanwhile, but no denied one may pass.
+func (g *grid) watch(t *testing.T, denied func(flow) bool, change func()) {
+	during(t, change, func() error {
+		if leaks, err := g.compare(t, denied, 0); leaks {
+			return err
+		}
+		time.Sleep(200 * time.Millisecond)
+		return nil
+	})
+}
+
+func (g *grid) withoutAgent(t *testing.T) {
+	n := g.nodes[2]
+	n.sh(t, "mv /run/overlayd/orchestrator.sock{,.away}")
+	defer n.sh(t, "mv /run/overlayd/orchestrator.sock{.away,}")
+	m := g.createPod(t, "z", "free", policy.Labels{}, n)
+	g.join(t, m)
+	g.leave(t, m)
+}
+
+// reusedAddress gives the address of a pod to the next one, while a client keeps its UDP flow to it.
+func (g *grid) reusedAddress(t *testing.T) {
+	n, client, server := g.nodes[3], g.member("za"), g.member("xa")
+	for i, first := range [][]string{nil, {guarded}} { // the old pod ends before the first policy, or under one
+		g.only(t, first...)
+		old := g.createPod(t, "y", fmt.Sprint("old", i), policy.Labels{"pod": "b"}, n)
+		g.join(t, old)
+		g.eventually(t, func(f flow) bool { return first != nil && guardedTable(f) && f.src != old })
+		kept := &probe{from: client.Namespace, source: g.freshPort(), to: netip.AddrPortFrom(old.ips[0], 80), protocol: policy.UDP, want: true}
+		again := func() bool { g.send(t, []*probe{kept}, 5*time.Second); return kept.got }
+		if !again() {
+			t.Fatal("the old pod does not answer")
+		}
+		g.leave(t, old)
+		kept.want = false
+		leases := n.Host.Path("/run/overlayd/leases/pods/")
+		await(t, "the address to be free", func() error {
+			again()
+			_, err := os.Stat(leases + old.ips[0].String())
+			return has(fmt.Sprint(err), "no such file")
+		})
+		linktest.Must(t, os.WriteFile(leases+"last_reserved_ip.0", []byte(old.ips[0].Prev().String()), 0o600))
+		g.only(t, guarded, "y {podSelector: {matchLabels: {pod: new}}}")
+		heir := g.createPod(t, "y", fmt.Sprint("new", i), policy.Labels{"pod": "new"}, n)
+		if g.join(t, heir); heir.ips[0] != old.ips[0] {
+			t.Fatalf("the new pod has %v, not %v", heir.ips, old.ips)
+		}
+		if again() {
+			t.Error("the new pod has inherited a connection")
+		}
+		g.expect(t, false, heir.Namespace, server.ips[0], 80)
+		g.now(t, func(f flow) bool { return guardedTable(f) || f.dst == heir })
+		g.leave(t, heir)
+	}
+}
+
+func (g *grid) deletedPod(t *testing.T) {
+	n := g.nodes[2]
+	g.only(t, guarded)
+	m := g.createPod(t, "x", "gone", policy.Labels{}, n)
+	g.join(t, m)
+	n.signal(t, "kubelet", unix.SIGSTOP)
+	g.must(t, http.MethodDelete, m.path(), nil)
+	for range 3 {
+		g.only(t, guarded)
+		g.now(t, guardedTable)
+	}
+	n.signal(t, "kubelet", unix.SIGCONT)
+	g.members = slices.DeleteFunc(g.members, func(x *member) bool { return x == m })
+	awaitOutput(t, n.ctl()+"policy list x -o json", `"selected": ?3\b`)
+}
+
+func (g *grid) staticPod(t *testing.T) {
+	n := g.nodes[2]
+	command, check := trap(t)
+	n.sh(t, `mkdir -p /var/lib/static; echo '---
+{apiVersion: v1, kind: Pod, metadata: {name: static, namespace: x},
+ spec: {terminationGracePeriodSeconds: 0, containers: [{name: c, image: "localhost/sleep:1", command: [%s]}]}}' >/var/lib/static/pod.yaml`, `"`+strings.ReplaceAll(command, " ", `", "`)+`"`)
+	n.awaitDenial(t, "x/static-n2 203.0.113.1 7/tcp egress false")
+	check()
+	n.sh(t, "rm /var/lib/static/pod.yaml")
+}
+
+// dead kills a container of overlayd while the kubelet cannot restart it. The kubelet then finds a new pod too.
+func (g *grid) dead(t *testing.T, program string) {
+	n := g.nodes[1]
+	command, check := trap(t)
+	n.signal(t, "kubelet", unix.SIGSTOP)
+	n.signal(t, program, unix.SIGKILL)
+	g.now(t, guardedTable)
+	late := g.createPod(t, "x", program, policy.Labels{}, n, command)
+	g.watch(t, guardedTable, func() {
+		n.signal(t, "kubelet", unix.SIGCONT)
+		await(t, "the new pod", func() error { _, err := processOf(late.name); return err })
+		n.awaitDenial(t, "x/"+late.name+" 203.0.113.1 7/tcp egress false")
+		g.settled(t)
+	})
+	check()
+	g.must(t, http.MethodDelete, late.path(), nil)
+	g.now(t, guardedTable)
+}
+
+func (g *grid) flushed(t *testing.T) {
+	n := g.nodes[1]
+	for _, m := range g.members { // kube-proxy restores its rules much later
+		m.service = nil
+	}
+	n.sh(t, "nft flush ruleset")
+	soon(t, "the rules", func() error { return has(n.sh(t, "nft list chains inet"), "policy_check_ingress") })
+	g.now(t, guardedTable)
+	g.only(t, closedX)
+	g.now(t, closed)
+	g.only(t, guarded)
+}
+
+func (g *grid) rolloutAndMetrics(t *testing.T) {
+	g.watch(t, guardedTable, func() {
+		sh(t, "kubectl -n overlayd rollout restart daemonset overlayd; %s", rolledOut)
+		g.settled(t)
+	})
+	g.now(t, guardedTable)
+	for _, reason := range []string{"policy_ingress", "policy_egress"} {
+		awaitOutput(t, g.nodes[1].Prefix()+"curl -s --noproxy '*' 127.0.0.1:9789/metrics | grep "+reason, `overlayd_drops_total\S* [1-9]`)
+	}
+}
+
+// rebooted starts a node whose kubelet runs a pod before it runs overlayd.
+func (g *grid) rebooted(t *testing.T) {
+	g.only(t, guarded)
+	command, check := trap(t)
+	early := g.createPod(t, "x", "early", policy.Labels{}, g.nodes[3], command)
+	await(t, "the pod", func() error { _, err := processOf(early.name); return err })
+	g.nodes[3].kill()
+	n := g.boot(t, 3, -1)
+	awaitOutput(t, n.ctl()+"policy denials", "x/xearly 203.0.113.1 7/tcp egress denied")
+	check()
+	g.settled(t)
+	var again []*member
+	g.members = slices.DeleteFunc(g.members, func(m *member) bool {
+		if m.node.number == n.number {
+			m.node, again = n, append(again, m)
+		}
+		return m.node == n
+	})
+	for _, m := range again {
+		await(t, "the new addresses of "+m.name, func() (err error) {
+			if m.pid, err = processOf(m.name); err != nil {
+				return err
+			}
+			_, err = try(fmt.Sprintf(`%s ip address | grep -wF "$(kubectl -n %s get pod %s -o jsonpath={.status.podIP} | grep . || echo none)"`, m.enter(), m.namespace, m.name))
+			return err
+		})
+	}
+	g.join(t, again...)
+	g.now(t, guardedTable)
+}
