@@ -1,13 +1,14 @@
 package decode
 
 import (
+	"encoding/binary"
 	"fmt"
 	"net"
 	"net/netip"
 	"strings"
 
-	"github.com/google/gopacket"
-	"github.com/google/gopacket/layers"
+	"github.com/gopacket/gopacket"
+	"github.com/gopacket/gopacket/layers"
 )
 
 // maxLine is the maximum line length in bytes, because a frame can nest arbitrarily many headers.
@@ -27,7 +28,12 @@ func Lines(data []byte, outer bool) []string {
 	packet := gopacket.NewPacket(data, first, gopacket.DecodeOptions{NoCopy: true})
 	var link, inner []string
 	var last gopacket.Layer // last layer that had a description
+	rest := data            // starts with the layer
 	for _, layer := range packet.Layers() {
+		if ip, ok := layer.(*layers.IPv4); ok && ip.SrcIP == nil {
+			salvage(ip, rest)
+		}
+		rest = layer.LayerPayload()
 		text := describe(layer)
 		if text == "" {
 			continue
@@ -56,6 +62,16 @@ func Lines(data []byte, outer bool) []string {
 		}
 	}
 	return lines
+}
+
+// salvage reads the fields of a malformed IPv4 header that say where it came from. gopacket leaves them empty.
+func salvage(ip *layers.IPv4, header []byte) {
+	if len(header) < 20 {
+		return
+	}
+	fragment := binary.BigEndian.Uint16(header[6:])
+	ip.Flags, ip.FragOffset = layers.IPv4Flag(fragment>>13), fragment&0x1fff
+	ip.Protocol, ip.SrcIP, ip.DstIP = layers.IPProtocol(header[9]), header[12:16], header[16:20]
 }
 
 // beyond reports whether application data follows the layer. gopacket guesses its protocol from the port, so decoding

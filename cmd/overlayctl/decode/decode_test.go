@@ -2,6 +2,7 @@ package decode
 
 import (
 	"net"
+	"slices"
 	"strings"
 	"testing"
 	"unicode"
@@ -70,6 +71,8 @@ func TestLines(t *testing.T) {
 		"TCP":         {tcp, false, link + "\nIPv4 10.42.0.1 > 10.42.0.2, TCP 51000 > 443 [SYN ACK] seq 7 ack 8"},
 		"TCP, cut":    {tcp[:14+20+7], false, link + "\nIPv4 10.42.0.1 > 10.42.0.2, TCP, then cut or malformed: Invalid TCP header. Length 7 less than 20"},
 		"TCP, option": {badOption, false, link + "\nIPv4 10.42.0.1 > 10.42.0.2, TCP 51000 > 443 [SYN ACK] seq 7 ack 8, then cut or malformed: Invalid TCP option length 60 exceeds remaining 4 bytes"},
+		"IPv4, header length": {slices.Concat(tcp[:14], []byte{0x44}, tcp[15:]), false,
+			link + "\nIPv4 10.42.0.1 > 10.42.0.2, then cut or malformed: Invalid (too small) IP header length (4 < 5)"},
 		"QinQ": {serialize(t, ethernet(layers.EthernetTypeQinQ), &layers.Dot1Q{VLANIdentifier: 5, Type: layers.EthernetTypeDot1Q},
 			&layers.Dot1Q{VLANIdentifier: 6, Type: layers.EthernetTypeIPv4}, ipv4(layers.IPProtocolUDP), &layers.UDP{SrcPort: 1000, DstPort: 2000}), false,
 			link + ", VLAN 5, VLAN 6\nIPv4 10.42.0.1 > 10.42.0.2, UDP 1000 > 2000 length 8"},
