@@ -38,11 +38,7 @@ func Command() *cobra.Command {
 func describeScenarios() string {
 	var out strings.Builder
 	for _, name := range testbed.Names() {
-		sc, err := testbed.Load(name)
-		if err != nil { // compiled in, and checked by a test
-			continue
-		}
-		fmt.Fprintf(&out, "  %-15s %s\n", name, strings.ReplaceAll(page.Wrap(sc.About, 80), "\n", "\n"+strings.Repeat(" ", 18)))
+		fmt.Fprintf(&out, "  %-15s %s\n", name, strings.ReplaceAll(page.Wrap(testbed.About(name), 80), "\n", "\n"+strings.Repeat(" ", 18)))
 	}
 	return out.String()
 }

@@ -187,6 +187,21 @@ func Names() []string {
 	return names
 }
 
+// About returns Scenario.About of a built-in scenario, or "" if there is none of that name. It is much faster than Load, which matters
+// because each start of overlayctl builds the help that lists all scenarios.
+func About(name string) string {
+	text, _ := embedded.ReadFile(path.Join("scenarios", name+".yaml"))
+	_, rest, _ := strings.Cut(string(text), "\nabout: ")
+	var words []string
+	for line := range strings.Lines(strings.TrimPrefix(rest, ">-\n")) {
+		if len(words) > 0 && line[0] != ' ' {
+			break
+		}
+		words = append(words, strings.Fields(line)...)
+	}
+	return strings.Join(words, " ")
+}
+
 // Load returns a built-in scenario or reads one from a file. An argument that contains a slash or ends in .yaml or .yml
 // is a path.
 func Load(nameOrPath string) (Scenario, error) {

@@ -189,3 +189,11 @@ hosts:
 		t.Errorf("two documents: %v", err)
 	}
 }
+
+func TestAboutAgreesWithLoad(t *testing.T) {
+	for _, name := range Names() {
+		if sc, err := Load(name); err != nil || About(name) != sc.About {
+			t.Errorf("%s: got %q, want %q (%v)", name, About(name), sc.About, err)
+		}
+	}
+}
