@@ -4,16 +4,17 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"regexp"
 	"strconv"
 	"strings"
+
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 )
 
 // bitRate is the value of --rate, in bits a second; 0 = no limit. It implements pflag.Value.
 type bitRate float64
 
 // ratePattern accepts the notations of iperf3 and tc. A capital B would mean bytes.
-var ratePattern = regexp.MustCompile(`^(\d+(?:\.\d+)?) ?([kKmMgG]?)(?:(?:b|[bB]it)(?:ps|/s)?)?$`)
+var ratePattern = lazyregexp.MustCompile(`^(\d+(?:\.\d+)?) ?([kKmMgG]?)(?:(?:b|[bB]it)(?:ps|/s)?)?$`)
 
 func (r *bitRate) Set(s string) error {
 	m := ratePattern.FindStringSubmatch(strings.TrimSpace(s))

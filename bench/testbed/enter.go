@@ -6,13 +6,14 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"runtime"
 	"slices"
 	"strings"
 
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 )
 
 const (
@@ -20,7 +21,7 @@ const (
 	etcDir    = "lab.etc"         // in the lab's directory; no host can have this name
 )
 
-var hostsLine = regexp.MustCompile(`(?m)^\s*hosts:.*$`)
+var hostsLine = lazyregexp.MustCompile(`(?m)^\s*hosts:.*$`)
 
 // Place returns the namespace of a host, a container or the router, and the corresponding Host. The Host is nil for the
 // router.

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
-	"regexp"
 	"slices"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 )
 
 // RouterName is the name of the router among the namespaces of a lab.
@@ -18,9 +18,9 @@ const RouterName = "router"
 
 // Names become parts of interface names (15 bytes), paths and namespace names.
 var (
-	scenarioNames = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,39}$`)
-	hostNames     = regexp.MustCompile(`^[a-z][a-z0-9-]{0,13}$`)
-	networkNames  = regexp.MustCompile(`^[a-z][a-z0-9-]{0,12}$`)
+	scenarioNames = lazyregexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,39}$`)
+	hostNames     = lazyregexp.MustCompile(`^[a-z][a-z0-9-]{0,13}$`)
+	networkNames  = lazyregexp.MustCompile(`^[a-z][a-z0-9-]{0,12}$`)
 )
 
 // complete fills in defaults and validates the scenario. Each error starts with the offending key, which Parse uses to

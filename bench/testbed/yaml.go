@@ -2,9 +2,9 @@ package testbed
 
 import (
 	"errors"
-	"regexp"
 	"strings"
 
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 	"github.com/overlayd/overlayd/internal/yamlfile"
 )
 
@@ -42,7 +42,7 @@ func Parse(text []byte) (Scenario, error) {
 }
 
 // leadingKey matches the start of the errors of Scenario.complete, such as "hosts[0] (h1): " or "mtu: ".
-var leadingKey = regexp.MustCompile(`^([a-z_.]+(?:\[\d+\])?)(?: \(.*?\))?:? `)
+var leadingKey = lazyregexp.MustCompile(`^([a-z_.]+(?:\[\d+\])?)(?: \(.*?\))?:? `)
 
 // pathOf returns the path of the key that an error of Scenario.complete begins with. Words of the message may follow the path: they
 // are not in the file, so Lines.Find ignores them.

@@ -3,19 +3,19 @@ package main
 import (
 	"fmt"
 	"io"
-	"regexp"
 	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/merge"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
 // commandToRun matches the commands of a fix that are too long for a line of prose.
-var commandToRun = regexp.MustCompile("run `([^`]{40,})`(?:[.,;] |$)")
+var commandToRun = lazyregexp.MustCompile("run `([^`]{40,})`(?:[.,;] |$)")
 
 // shellCommand matches up to a semicolon that is not quoted.
-var shellCommand = regexp.MustCompile(`(?:\$'(?:[^'\\]|\\.)*'|'[^']*'|\\.|[^;])+`)
+var shellCommand = lazyregexp.MustCompile(`(?:\$'(?:[^'\\]|\\.)*'|'[^']*'|\\.|[^;])+`)
 
 // fixLabel begins the fix of a finding or of a step.
 func (a *app) fixLabel() string { return stepIndent + a.label("Fix: ", "Remedy: ") }

@@ -3,11 +3,12 @@ package main
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 )
 
 // addGroup adds commands under a heading of the help.
@@ -20,7 +21,7 @@ func addGroup(root *cobra.Command, title string, commands ...*cobra.Command) {
 }
 
 // helpEntry matches a command or a flag of the help up to its description.
-var helpEntry = regexp.MustCompile(`^ {2,6}(?:-\S+(?: \S+)*  +|[a-z-]+ +)`)
+var helpEntry = lazyregexp.MustCompile(`^ {2,6}(?:-\S+(?: \S+)*  +|[a-z-]+ +)`)
 
 // wrapHelp breaks the descriptions of commands and flags at the width of the terminal. Usage lines and examples stay whole.
 func (a *app) wrapHelp(root *cobra.Command) {

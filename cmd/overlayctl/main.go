@@ -4,12 +4,12 @@ import (
 	"context"
 	"os"
 	"os/signal"
-	"regexp"
 	"syscall"
 	"time"
 
 	"github.com/overlayd/overlayd/cmd/internal/learn"
 	"github.com/overlayd/overlayd/controlplane"
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 	"github.com/overlayd/overlayd/internal/userns"
 )
 
@@ -30,7 +30,7 @@ func main() {
 }
 
 // sandbox matches the names of overlayd's bridge namespaces, which hold no containers.
-var sandbox = regexp.MustCompile(`^overlayd-\d+(-|$)`)
+var sandbox = lazyregexp.MustCompile(`^overlayd-\d+(-|$)`)
 
 // namespaces returns the names that `ip netns` lists, except overlayd's own.
 func namespaces() []string {

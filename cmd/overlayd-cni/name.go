@@ -3,8 +3,9 @@ package main
 import (
 	"crypto/sha256"
 	"encoding/hex"
-	"regexp"
 	"strings"
+
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 )
 
 const (
@@ -13,14 +14,14 @@ const (
 )
 
 // alias matches a valid alias.
-var alias = regexp.MustCompile(`^[a-z0-9_]([a-z0-9_-]*[a-z0-9_])?$`)
+var alias = lazyregexp.MustCompile(`^[a-z0-9_]([a-z0-9_-]*[a-z0-9_])?$`)
 
 // made matches a generated container ID with an optional prefix, such as a containerd namespace. The group keeps the
 // prefix and the first 12 digits.
-var made = regexp.MustCompile(`^(.*?[0-9a-f]{12})[0-9a-f]{52}$`)
+var made = lazyregexp.MustCompile(`^(.*?[0-9a-f]{12})[0-9a-f]{52}$`)
 
 // nameEnd matches the name suffix of endpoints that this plugin created.
-var nameEnd = regexp.MustCompile(`(^|-)cni[0-9a-f]{12}$`)
+var nameEnd = lazyregexp.MustCompile(`(^|-)cni[0-9a-f]{12}$`)
 
 // attachmentEnd returns the endpoint name suffix for an attachment. It is deterministic.
 func attachmentEnd(config, container, iface string) string {

@@ -4,13 +4,13 @@ import (
 	"net"
 	"net/netip"
 	"path"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
@@ -26,14 +26,14 @@ const (
 )
 
 var (
-	namePattern = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
-	idPattern   = regexp.MustCompile(`^[0-9a-f]{16}$`)
-	hostPattern = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9_-]*[A-Za-z0-9])?(\.[A-Za-z0-9]([A-Za-z0-9_-]*[A-Za-z0-9])?)*\.?$`)
-	filePattern = regexp.MustCompile(`^[A-Za-z0-9._@:+][A-Za-z0-9._@:+-]*$`)
-	pathPattern = regexp.MustCompile(`^/[A-Za-z0-9._@:+/-]+$`)
-	linkPattern = regexp.MustCompile(`^[A-Za-z0-9._][A-Za-z0-9._-]*$`)
+	namePattern = lazyregexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
+	idPattern   = lazyregexp.MustCompile(`^[0-9a-f]{16}$`)
+	hostPattern = lazyregexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9_-]*[A-Za-z0-9])?(\.[A-Za-z0-9]([A-Za-z0-9_-]*[A-Za-z0-9])?)*\.?$`)
+	filePattern = lazyregexp.MustCompile(`^[A-Za-z0-9._@:+][A-Za-z0-9._@:+-]*$`)
+	pathPattern = lazyregexp.MustCompile(`^/[A-Za-z0-9._@:+/-]+$`)
+	linkPattern = lazyregexp.MustCompile(`^[A-Za-z0-9._][A-Za-z0-9._-]*$`)
 	tokenStart  = "OVLTKN-1-"
-	tokenRest   = regexp.MustCompile(`^[A-Za-z0-9_-]+$`)
+	tokenRest   = lazyregexp.MustCompile(`^[A-Za-z0-9_-]+$`)
 )
 
 // show quotes and truncates a value for an error message.
@@ -76,7 +76,7 @@ func checkRef(field, s string) error {
 	return nil
 }
 
-var dockerName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}$`)
+var dockerName = lazyregexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}$`)
 
 // checkDockerRef is checkRef for a network or an endpoint, which may also be given by its name in Docker.
 func checkDockerRef(field, s string) error {

@@ -2,11 +2,11 @@ package firewall
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 
 	"github.com/google/nftables"
 
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 	"github.com/overlayd/overlayd/internal/nft"
 	"github.com/overlayd/overlayd/internal/printable"
 )
@@ -50,7 +50,7 @@ func (c *Chain) Iptables() string {
 }
 
 // identifier matches the names that the syntax of nft can express. The kernel allows any bytes.
-var identifier = regexp.MustCompile(`^[A-Za-z_.][A-Za-z0-9/_.-]*$`)
+var identifier = lazyregexp.MustCompile(`^[A-Za-z_.][A-Za-z0-9/_.-]*$`)
 
 // Nft returns the family, the table and the chain in the syntax of nft, or "" if a name would be read as syntax.
 func (c *Chain) Nft() string {

@@ -4,9 +4,10 @@ import (
 	"io/fs"
 	"maps"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 )
 
 // Files is a copy of the lines of a host's configuration that the fixes read, by path without the leading slash. It stands in for
@@ -15,10 +16,10 @@ type Files map[string]string
 
 // The lines that a copy keeps. The others may hold secrets.
 var (
-	sysctlLine   = regexp.MustCompile(`^\s*-?net[./]`)
-	iptablesLine = regexp.MustCompile(`^(?:(\*\w+|:\S+ \S+|COMMIT|-A \S+ -j \S+)|(-A \S+) .*( -j \S+))`)
-	nftLine      = regexp.MustCompile(`^(\s*(table|chain)\s[^{#]*\{(\s*chain\s[^{#]*\{)?|\s*include\s+"[^"]*"|\})`)
-	managerLine  = regexp.MustCompile(`^(NETWORK_FILE|connection-uuid)=.*`)
+	sysctlLine   = lazyregexp.MustCompile(`^\s*-?net[./]`)
+	iptablesLine = lazyregexp.MustCompile(`^(?:(\*\w+|:\S+ \S+|COMMIT|-A \S+ -j \S+)|(-A \S+) .*( -j \S+))`)
+	nftLine      = lazyregexp.MustCompile(`^(\s*(table|chain)\s[^{#]*\{(\s*chain\s[^{#]*\{)?|\s*include\s+"[^"]*"|\})`)
+	managerLine  = lazyregexp.MustCompile(`^(NETWORK_FILE|connection-uuid)=.*`)
 )
 
 // Copy reads the configuration of a host.

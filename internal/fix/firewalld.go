@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/overlayd/overlayd/internal/firewall"
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 )
 
 // The zone and the policies that the fixes create. The name of a policy has at most 18 characters.
@@ -19,7 +19,7 @@ const (
 	dockerZone, anyZone, unknown = "docker", "ANY", "?"
 )
 
-var zoneChain = regexp.MustCompile(`^filter_(?:IN|FWDI?)_(.+)$`)
+var zoneChain = lazyregexp.MustCompile(`^filter_(?:IN|FWDI?)_(.+)$`)
 
 // zoneOf follows a packet to the chain of its zone.
 func zoneOf(base *firewall.Chain, device string, src netip.Addr) (name string, bound bool) {

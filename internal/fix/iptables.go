@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"io/fs"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/overlayd/overlayd/internal/firewall"
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 )
 
 // Iptables returns the arguments of the rule without a target. A rule from Each is written as `iptables -S` lists it.
@@ -68,7 +68,7 @@ func (s Saved) Has(prefix string) bool {
 }
 
 // sedText matches text that means itself in the replacement of a sed command, and in a file of iptables-restore.
-var sedText = regexp.MustCompile(`^[\w ,.:/@+!-]+$`)
+var sedText = lazyregexp.MustCompile(`^[\w ,.:/@+!-]+$`)
 
 // insert returns the command that adds a line before the first line of the table that begins with anchor. Saving the running
 // rules instead would also save those of Docker and every temporary one.

@@ -5,8 +5,9 @@ import (
 	"io/fs"
 	"net/netip"
 	"path"
-	"regexp"
 	"strconv"
+
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 )
 
 // Link is a network interface.
@@ -16,8 +17,8 @@ type Link struct {
 }
 
 var (
-	networkFile    = regexp.MustCompile(`(?m)^NETWORK_FILE="?(/[^"\n]+)`)
-	connectionUUID = regexp.MustCompile(`(?m)^connection-uuid=([0-9a-f-]+)$`)
+	networkFile    = lazyregexp.MustCompile(`(?m)^NETWORK_FILE="?(/[^"\n]+)`)
+	connectionUUID = lazyregexp.MustCompile(`(?m)^connection-uuid=([0-9a-f-]+)$`)
 )
 
 // keep returns the commands that store a setting with the program that manages the link, or else the note. They reconfigure

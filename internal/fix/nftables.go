@@ -10,14 +10,15 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/internal/firewall"
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
 var (
 	// identifier matches the names that the syntax of nft can express. The kernel allows any bytes.
-	identifier = regexp.MustCompile(`^[A-Za-z_.][A-Za-z0-9/_.-]*$`)
-	nftDevice  = regexp.MustCompile(`^[\w.@+-]*\*?$`)
-	nftInclude = regexp.MustCompile(`(?m)^\s*include\s+"(/[^"]+)"`)
+	identifier = lazyregexp.MustCompile(`^[A-Za-z_.][A-Za-z0-9/_.-]*$`)
+	nftDevice  = lazyregexp.MustCompile(`^[\w.@+-]*\*?$`)
+	nftInclude = lazyregexp.MustCompile(`(?m)^\s*include\s+"(/[^"]+)"`)
 )
 
 type object = map[string]any

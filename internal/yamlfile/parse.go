@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"sort"
 	"strconv"
 	"strings"
@@ -15,6 +14,8 @@ import (
 	encodings "golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 	"gopkg.in/yaml.v3"
+
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 )
 
 // MaxSize limits a file, in bytes. It is enough for some hundred thousand static endpoints.
@@ -56,7 +57,7 @@ func parse(data []byte) (*yaml.Node, *Error) {
 // maxSearched is the size up to which a file is parsed again to find the line of an error.
 const maxSearched = 1 << 20
 
-var parserLine = regexp.MustCompile(`^line (\d+): (.*)$`)
+var parserLine = lazyregexp.MustCompile(`^line (\d+): (.*)$`)
 
 // syntaxError converts an error of the YAML parser.
 func syntaxError(data []byte, err error) *Error {
@@ -95,7 +96,7 @@ func splitError(err error) (line int, what string) {
 }
 
 // hardSpace finds a no-break space where YAML needs a space: in the indentation, or after a colon or a dash.
-var hardSpace = regexp.MustCompile(`^[\s-]*([\w"']+:)?[\x{A0}\x{2007}\x{202F}\x{3000}]`)
+var hardSpace = lazyregexp.MustCompile(`^[\s-]*([\w"']+:)?[\x{A0}\x{2007}\x{202F}\x{3000}]`)
 
 // damage looks for what an editor, a web page or a terminal has done to a file that does not decode. The parser reports such damage
 // without a line, or at a later one. It returns nil if it finds nothing.

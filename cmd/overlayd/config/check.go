@@ -8,12 +8,12 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 	"github.com/overlayd/overlayd/internal/route"
 	"github.com/overlayd/overlayd/internal/yamlfile"
 )
@@ -26,7 +26,7 @@ const (
 )
 
 // devicePattern matches a device name of at most 15 bytes, or a name prefix followed by *.
-var devicePattern = regexp.MustCompile(`^([A-Za-z0-9._-]{1,15}|[A-Za-z0-9._-]{1,14}\*)$`)
+var devicePattern = lazyregexp.MustCompile(`^([A-Za-z0-9._-]{1,15}|[A-Za-z0-9._-]{1,14}\*)$`)
 
 // check validates the decoded configuration, in key order.
 func (c *Config) check(facts Facts) error {

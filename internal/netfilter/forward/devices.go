@@ -4,22 +4,22 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"regexp"
 	"slices"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 	"github.com/overlayd/overlayd/internal/nldump"
 	"github.com/overlayd/overlayd/internal/route"
 )
 
 var (
-	dockerBridge = regexp.MustCompile(`^(docker\d+|docker_gwbridge|br-[0-9a-f]{12})$`)
+	dockerBridge = lazyregexp.MustCompile(`^(docker\d+|docker_gwbridge|br-[0-9a-f]{12})$`)
 	// innerDevice matches the devices of overlayd, and the host ends of containers' interfaces.
-	innerDevice = regexp.MustCompile(`^(ov[hlr]-|overlayd-|veth|lo$)`)
+	innerDevice = lazyregexp.MustCompile(`^(ov[hlr]-|overlayd-|veth|lo$)`)
 	// plainDevice matches the names that mean themselves in a file for iptables-restore.
-	plainDevice = regexp.MustCompile(`^[\w.@][\w.@-]*$`)
+	plainDevice = lazyregexp.MustCompile(`^[\w.@][\w.@-]*$`)
 )
 
 // device is a network interface of the host.

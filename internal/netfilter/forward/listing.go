@@ -1,9 +1,10 @@
 package forward
 
 import (
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 )
 
 // listing is a filter table, as `iptables -S` prints it.
@@ -20,7 +21,7 @@ type rule struct {
 	conditional bool
 }
 
-var word = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|\S+`)
+var word = lazyregexp.MustCompile(`"(?:[^"\\]|\\.)*"|\S+`)
 
 func parseListing(text string) listing {
 	l := listing{map[string]string{}, map[string][]rule{}}
@@ -93,7 +94,7 @@ func (l listing) dockerBridges() (out []string) {
 }
 
 // programChain matches the chains of programs that accept only the traffic of their own containers, VMs and tunnels.
-var programChain = regexp.MustCompile(`^(DOCKER($|-)|KUBE-|CNI-|NETAVARK|LIBVIRT_|FLANNEL-|cali-|CILIUM_|ts-|f2b-|` + chain + `$)`)
+var programChain = lazyregexp.MustCompile(`^(DOCKER($|-)|KUBE-|CNI-|NETAVARK|LIBVIRT_|FLANNEL-|cali-|CILIUM_|ts-|f2b-|` + chain + `$)`)
 
 // allowlist returns the rules with which the operator accepts forwarded packets, and so relies on the policy for the others.
 func (l listing) allowlist() (found []rule) {

@@ -3,11 +3,11 @@ package forward
 import (
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/overlayd/overlayd/internal/fix"
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 )
 
 const chain = "OVERLAYD-FORWARD"
@@ -22,7 +22,7 @@ const (
 )
 
 // oldMesh matches the rules that release be8732c wrote in pairs for the routing mesh.
-var oldMesh = regexp.MustCompile(`^-[io] ` + gatewayPrefix + `\d+ -m conntrack --ctstate DNAT -j ACCEPT$`)
+var oldMesh = lazyregexp.MustCompile(`^-[io] ` + gatewayPrefix + `\d+ -m conntrack --ctstate DNAT -j ACCEPT$`)
 
 // snapshot is one filter table, and what else decides about it.
 type snapshot struct {

@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"log/slog"
 	"net/netip"
-	"regexp"
 
 	"golang.org/x/sys/unix"
 
@@ -13,6 +12,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/firewall"
 	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
 )
 
@@ -22,7 +22,7 @@ var unreadable = &health.Check{
 }
 
 // ignoredTables are those of overlayd, and the NAT table of iptables.
-var ignoredTables = regexp.MustCompile(`^(nat|overlayd-(host|nat|(services|routed)-\d+))$`)
+var ignoredTables = lazyregexp.MustCompile(`^(nat|overlayd-(host|nat|(services|routed)-\d+))$`)
 
 func isFirewall(table string) bool { return !ignoredTables.MatchString(table) }
 

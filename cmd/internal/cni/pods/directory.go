@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"net/netip"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -16,6 +15,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 )
 
 // Timeouts for required and for optional name lookups.
@@ -57,7 +57,7 @@ func (d *Directory) list(ctx context.Context, namespace string, limit time.Durat
 	return nil, api.Errorf(api.Unavailable, "", "cannot look up names in Kubernetes: %s: use the address of the pod", why)
 }
 
-var namespacePattern = regexp.MustCompile(`^[a-z0-9-]{1,63}$`)
+var namespacePattern = lazyregexp.MustCompile(`^[a-z0-9-]{1,63}$`)
 
 // qualify reads NAMESPACE/NAME, NAME in the default namespace, or a DNS name such as NAME.NAMESPACE.svc.
 func qualify(text string) (namespace, name string) {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,6 +15,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 )
 
 const (
@@ -119,7 +119,7 @@ func unpair(list []string) map[string]string {
 	return out
 }
 
-var notInNames, likeID = regexp.MustCompile(`[^a-z0-9]+`), regexp.MustCompile(`^[0-9a-f]{16}$`)
+var notInNames, likeID = lazyregexp.MustCompile(`[^a-z0-9]+`), lazyregexp.MustCompile(`^[0-9a-f]{16}$`)
 
 // nameFor returns the cluster's name for a Docker network: shop-default for shop_default.
 func nameFor(o *statev1.DockerNetwork, taken func(string) bool) string {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
@@ -39,7 +39,7 @@ type target struct {
 	ports     []uint16
 }
 
-var portLabel = regexp.MustCompile(`(?i)^traefik\.(http|tcp)\.services\..*\.server\.port$`)
+var portLabel = lazyregexp.MustCompile(`(?i)^traefik\.(http|tcp)\.services\..*\.server\.port$`)
 
 func (p *planner) targets(m *move) (out []target) {
 	for _, s := range p.affected {

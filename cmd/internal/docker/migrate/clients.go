@@ -1,10 +1,11 @@
 package migrate
 
 import (
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 )
 
 // A client may keep the address that it resolved at its start, as nginx does. That address ends when its server leaves the source
@@ -12,7 +13,7 @@ import (
 // guesses it from the names in each service's arguments, environment and configs. A wrong guess only changes the order.
 
 // hostAndPort matches a word that may be a host name, and its port.
-var hostAndPort = regexp.MustCompile(`([\w.-]+)(?::(\d{1,5})\b)?`)
+var hostAndPort = lazyregexp.MustCompile(`([\w.-]+)(?::(\d{1,5})\b)?`)
 
 // settings returns the texts that configure a service's program.
 func (p *planner) settings(s *spec) []string {

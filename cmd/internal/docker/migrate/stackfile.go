@@ -3,10 +3,11 @@ package migrate
 import (
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 )
 
 // StackChange is what a stack's file needs, so that `docker stack deploy` keeps the services as the migration leaves them.
@@ -120,7 +121,7 @@ func mapping(key string, values map[string]string) []string {
 	return section(key, lines)
 }
 
-var plainText, keyword = regexp.MustCompile(`^[a-zA-Z]([\w.:-]*\w)?$`), regexp.MustCompile(`(?i)^(y|n|yes|no|on|off|true|false|null)$`)
+var plainText, keyword = lazyregexp.MustCompile(`^[a-zA-Z]([\w.:-]*\w)?$`), lazyregexp.MustCompile(`(?i)^(y|n|yes|no|on|off|true|false|null)$`)
 
 // scalar quotes a string unless YAML reads it unchanged.
 func scalar(text string) string {

@@ -3,9 +3,10 @@ package migrate
 import (
 	"maps"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 )
 
 // Traefik sends requests to a task's address on the network that the service's label names, or else its provider's setting. Without
@@ -20,9 +21,9 @@ const (
 )
 
 var (
-	providerFlag = regexp.MustCompile(`(?i)^--providers\.(?:docker|swarm)\.network$`)
+	providerFlag = lazyregexp.MustCompile(`(?i)^--providers\.(?:docker|swarm)\.network$`)
 	// providerSetting also matches within a shell's command line. The second group is the network.
-	providerSetting = regexp.MustCompile(`(?i)(--providers\.(?:docker|swarm)\.network(?:=|\s+)|^TRAEFIK_PROVIDERS_(?:DOCKER|SWARM)_NETWORK=)["']?([\w.-]+)`)
+	providerSetting = lazyregexp.MustCompile(`(?i)(--providers\.(?:docker|swarm)\.network(?:=|\s+)|^TRAEFIK_PROVIDERS_(?:DOCKER|SWARM)_NETWORK=)["']?([\w.-]+)`)
 )
 
 // networkLabels returns the keys of a service's labels that name Traefik's network.

@@ -3,7 +3,6 @@ package rules
 import (
 	"fmt"
 	"net/netip"
-	"regexp"
 	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
@@ -11,12 +10,13 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/internal/firewall"
 	"github.com/overlayd/overlayd/internal/fix"
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 )
 
 var _ = register(host, forwardChain)
 
 // policyChain matches the chains in which a network policy drops on purpose.
-var policyChain = regexp.MustCompile(`^(cali|KUBE-|CILIUM|DOCKER-ISOLATION|DOCKER-INTERNAL)`)
+var policyChain = lazyregexp.MustCompile(`^(cali|KUBE-|CILIUM|DOCKER-ISOLATION|DOCKER-INTERNAL)`)
 
 // forwardChain reports a firewall that drops all that other programs' containers send through a tunnel, or receive from it. For
 // egress it reports only a chain's policy, because a rule may be intended.

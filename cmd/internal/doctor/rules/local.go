@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -13,6 +12,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
 	"github.com/overlayd/overlayd/internal/firewall"
 	"github.com/overlayd/overlayd/internal/fix"
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 	"github.com/overlayd/overlayd/internal/printable"
 	"github.com/overlayd/overlayd/vtep/underlay"
 )
@@ -179,7 +179,7 @@ func (l *local) reversePath(e ends) string {
 }
 
 // ownDevice matches the devices of overlayd and of containers, on which no VXLAN arrives.
-var ownDevice = regexp.MustCompile(`^(ov[hlr]-|overlayd-|veth|docker)`)
+var ownDevice = lazyregexp.MustCompile(`^(ov[hlr]-|overlayd-|veth|docker)`)
 
 // ipsec names a policy that blocks VXLAN or demands its encryption.
 func (l *local) ipsec(e ends, port uint16) facts.Cause {

@@ -3,7 +3,6 @@ package rules
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,6 +12,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/internal/firewall"
 	"github.com/overlayd/overlayd/internal/hostfacts"
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
@@ -72,7 +72,7 @@ func randomPorts(s *facts.Snapshot) string {
 }
 
 // argument matches a word in the output of iptables -S.
-var argument = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|\S+`)
+var argument = lazyregexp.MustCompile(`"(?:[^"\\]|\\.)*"|\S+`)
 
 // randomCopy returns "" unless line is the rule, as iptables prints it.
 func randomCopy(r firewall.Rule, line string) string {

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	"golang.org/x/text/unicode/norm"
 
 	"github.com/overlayd/overlayd/cmd/internal/learn/lesson"
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 	"github.com/overlayd/overlayd/internal/printable"
 	"github.com/overlayd/overlayd/internal/yamlfile"
 )
@@ -29,7 +29,7 @@ type Exam struct {
 	Name   string `json:"name"`
 }
 
-var ticketForm = regexp.MustCompile(`^ticket-[0-9a-f]{12}$`)
+var ticketForm = lazyregexp.MustCompile(`^ticket-[0-9a-f]{12}$`)
 
 // IsTicket reports whether a seed has the form that students get. A ticket draws the same exams as its seed, but does not reveal it.
 func IsTicket(seed string) bool { return ticketForm.MatchString(seed) }

@@ -9,11 +9,11 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"regexp"
 	"strconv"
 	"strings"
 
 	"github.com/overlayd/overlayd/controlplane/durable"
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
@@ -108,8 +108,8 @@ func (r *Results) writeCSV(w io.Writer) error {
 
 var (
 	// Where the comma is the decimal sign, a spreadsheet begins a new cell after each semicolon.
-	formula = regexp.MustCompile(`(^|;)([\s\pZ"]*[-=+@＝＋－＠])`)
-	numeric = regexp.MustCompile(`^\d[-\d .,:/%eE+]*$`)
+	formula = lazyregexp.MustCompile(`(^|;)([\s\pZ"]*[-=+@＝＋－＠])`)
+	numeric = lazyregexp.MustCompile(`^\d[-\d .,:/%eE+]*$`)
 )
 
 // cell returns one line that a spreadsheet shows as it is. An apostrophe marks what would become a formula, a date or another number.

@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -21,6 +20,7 @@ import (
 	"golang.org/x/text/encoding/unicode/utf32"
 	"golang.org/x/text/unicode/norm"
 
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
@@ -202,9 +202,9 @@ func decode(data []byte) (string, error) {
 }
 
 var (
-	separators = regexp.MustCompile(`[^\pL\pN]+`)
-	filler     = regexp.MustCompile(`^(?:(?:\d+|fault|h[123]) )+`)
-	listItems  = regexp.MustCompile(`[,;]| and `)
+	separators = lazyregexp.MustCompile(`[^\pL\pN]+`)
+	filler     = lazyregexp.MustCompile(`^(?:(?:\d+|fault|h[123]) )+`)
+	listItems  = lazyregexp.MustCompile(`[,;]| and `)
 )
 
 // parseDiagnosis returns the faults that begin a line. Case, punctuation, the numbers of a list and a host in front make no

@@ -1,12 +1,13 @@
 package handout
 
 import (
-	"regexp"
 	"strings"
+
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 )
 
 // special matches what CommonMark could take for markup. A list's number is left out, because it means the same here.
-var special = regexp.MustCompile("[\\\\`*_<>\\[\\]&#~|]")
+var special = lazyregexp.MustCompile("[\\\\`*_<>\\[\\]&#~|]")
 
 // Markdown returns CommonMark, for a teacher who wants to edit the handout.
 func (h *Handout) Markdown() string {
@@ -43,7 +44,7 @@ func (h *Handout) Markdown() string {
 	return out.String()
 }
 
-var backticks = regexp.MustCompile("`{3,}")
+var backticks = lazyregexp.MustCompile("`{3,}")
 
 // fenced returns a code block whose fence is longer than any in the text.
 func fenced(text string) string {

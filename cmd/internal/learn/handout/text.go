@@ -1,10 +1,10 @@
 package handout
 
 import (
-	"regexp"
 	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/learn/lesson"
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 	"github.com/overlayd/overlayd/internal/markdown"
 	"github.com/overlayd/overlayd/internal/printable"
 )
@@ -35,8 +35,8 @@ type span struct {
 }
 
 var (
-	markup = regexp.MustCompile(markdown.Inline + `|https?://[-\w.~:/?#@!$&+,;=%]*[\w/=]`)
-	value  = regexp.MustCompile(lesson.ValueStart + "[^" + lesson.ValueStart + lesson.ValueEnd + "]*" + lesson.ValueEnd)
+	markup = lazyregexp.MustCompile(markdown.Inline + `|https?://[-\w.~:/?#@!$&+,;=%]*[\w/=]`)
+	value  = lazyregexp.MustCompile(lesson.ValueStart + "[^" + lesson.ValueStart + lesson.ValueEnd + "]*" + lesson.ValueEnd)
 )
 
 // parser reads the lessons' Markdown. It knows no HTML, images or hidden link targets, so these stay text.

@@ -1,16 +1,17 @@
 package lesson
 
 import (
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 )
 
 var (
-	withUnit  = regexp.MustCompile(`^(\d[\d,.]*) ?(?:b|bytes?|bits?|s|secs?|seconds?)$`)
-	label     = regexp.MustCompile(`(?i)^\s*(?:[a-z_]+[=:] *|(?:(?:vxlan|id|vni|path|mtu|mss|port|dstport|ttl|offset|rule) +)+)(\d+)\s*$`)
-	thousands = regexp.MustCompile(`^\d{1,3}(,\d{3})+$`)
+	withUnit  = lazyregexp.MustCompile(`^(\d[\d,.]*) ?(?:b|bytes?|bits?|s|secs?|seconds?)$`)
+	label     = lazyregexp.MustCompile(`(?i)^\s*(?:[a-z_]+[=:] *|(?:(?:vxlan|id|vni|path|mtu|mss|port|dstport|ttl|offset|rule) +)+)(\d+)\s*$`)
+	thousands = lazyregexp.MustCompile(`^\d{1,3}(,\d{3})+$`)
 )
 
 // Matches reports whether an answer is one of the accepted ones. Case, spacing and the base of a number do not matter. Neither does

@@ -11,10 +11,11 @@ import (
 	"go/token"
 	"io/fs"
 	"maps"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 )
 
 const drawFile = "draw.yaml"
@@ -28,10 +29,10 @@ type draw struct {
 }
 
 var (
-	valueName = regexp.MustCompile(`^[A-Z][A-Z0-9_]*$`)
+	valueName = lazyregexp.MustCompile(`^[A-Z][A-Z0-9_]*$`)
 	// A value is pasted into YAML and shell scripts, so it has no characters that mean anything there.
-	plainValue = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9_.:/-]*[A-Za-z0-9])?$`)
-	reference  = regexp.MustCompile(`\$\(\((?:[^()\n]|\([^()\n]*\))*\)\)|\$\{[A-Z][A-Z0-9_]*\}|\$[A-Z][A-Za-z0-9_]*`)
+	plainValue = lazyregexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9_.:/-]*[A-Za-z0-9])?$`)
+	reference  = lazyregexp.MustCompile(`\$\(\((?:[^()\n]|\([^()\n]*\))*\)\)|\$\{[A-Z][A-Z0-9_]*\}|\$[A-Z][A-Za-z0-9_]*`)
 )
 
 // Values are drawn or remembered values by name.

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"io/fs"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/overlayd/overlayd/bench/testbed"
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 	"github.com/overlayd/overlayd/internal/yamlfile"
 )
 
@@ -21,7 +21,7 @@ const (
 	breakFile    = "break.sh"
 )
 
-var outroHeading = regexp.MustCompile(`(?im)^##\s+Afterwards\s*$`)
+var outroHeading = lazyregexp.MustCompile(`(?im)^##\s+Afterwards\s*$`)
 
 // Lesson is a lesson with one student's values in it.
 type Lesson struct {

@@ -3,10 +3,11 @@ package lesson
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"strings"
 
 	"gopkg.in/yaml.v3"
+
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 )
 
 // In an Outline, these characters of Unicode's private use area enclose a value's name, or a calculation with values.
@@ -93,7 +94,7 @@ func (v Values) mark(text string) string {
 	})
 }
 
-var sectionHeading = regexp.MustCompile(`^##? `)
+var sectionHeading = lazyregexp.MustCompile(`^##? `)
 
 // splitOutro takes out the sections that a student may read in advance.
 func splitOutro(outro string) (summary, reading, openTask string) {

@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"io/fs"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/cmd/internal/learn/ownvtep"
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 	"github.com/overlayd/overlayd/internal/yamlfile"
 )
 
@@ -43,7 +43,7 @@ func (p position) fault(key, format string, args ...any) error {
 	return fmt.Errorf("%s: %w", p.file, &yamlfile.Error{Line: max(line, 1), Key: path, Err: fmt.Errorf(format, args...)})
 }
 
-var blockScalar = regexp.MustCompile(`: +[|>][-+\d]* *(#.*)?$`)
+var blockScalar = lazyregexp.MustCompile(`: +[|>][-+\d]* *(#.*)?$`)
 
 // locate sets a script's source position, so that bash reports the file's line numbers.
 func (p position) locate(key string, s *Script) {
