@@ -22,14 +22,15 @@ func bulkMetrics() []report.Metric {
 
 // bulk returns a workload of unlimited TCP in one direction.
 func bulk(name string, flows int, direction load.Direction) workload {
-	plural, way := "s", "in one direction"
+	plural, way, reverse := "s", "in one direction", ""
 	if flows == 1 {
 		plural = ""
 	}
 	if direction == load.Reverse {
-		way = "in the other direction"
+		way, reverse = "in the other direction", ", reverse direction"
 	}
 	return workload{
+		help: fmt.Sprintf("TCP throughput and CPU cost, %d flow%s%s", flows, plural, reverse),
 		Workload: report.Workload{
 			Name:    name,
 			About:   fmt.Sprintf("TCP, %d flow%s %s: payload received, and the CPU time of the whole machine for it", flows, plural, way),
@@ -83,6 +84,7 @@ func measureBulk(ctx context.Context, c load.TCPConfig, t timing, onWindow func(
 // peers returns a workload of concurrent TCP flows from one host, one to each peer.
 func peers(name string, count int) workload {
 	return workload{
+		help: fmt.Sprintf("total TCP throughput to %d peers, 1 flow each", count),
 		Workload: report.Workload{
 			Name:    name,
 			About:   fmt.Sprintf("TCP from one host to %d others at the same time, 1 flow to each, over one bridge: the sum of the payload received", count),

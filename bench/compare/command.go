@@ -55,9 +55,9 @@ func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "bench",
 		Short: "Measure what encapsulation costs, between two nodes or in a lab",
-		Long: "Measure overlayd beside the kernel's VXLAN device, with the same traffic, in turns.\n\n" +
-			"--to NODE measures from this host to another node in about a minute, and says what limits the result.\n" +
-			"It fills the link unless you give --rate. --overview measures the same in a lab on this machine, in\n" +
+		Long: "Compare overlayd with the kernel's VXLAN device. The same workloads run on each, in alternation.\n\n" +
+			"--to NODE measures from this host to another node in about a minute, and names the bottleneck.\n" +
+			"It saturates the link unless you give --rate. --overview measures the same in a lab on this machine, in\n" +
 			"three minutes. Without either flag, the full matrix runs in a lab for half an hour. A lab needs root\n" +
 			"and an idle machine.\n\n" + describeChoice(),
 		Example: "  overlayctl bench --to host2 --html bench.html\n  overlayctl bench --to host2 --rate 200M\n" +
@@ -75,19 +75,19 @@ func Command() *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.StringVar(&s.to, "to", "", "measure from this host to another `node` of the cluster")
-	f.Var(&s.rate, "rate", "with --to: limit bulk TCP and UDP to this many bits a second, such as 200M")
+	f.Var(&s.rate, "rate", "with --to: limit bulk TCP and UDP to this many bits per second, such as 200M")
 	f.Uint16Var(&s.port, "port", defaultPort, "with --to: TCP and UDP `port` of the other node for the bare underlay")
 	f.Uint16Var(&s.kernelPort, "kernel-port", defaultKernelPort, "with --to: UDP `port` of both nodes for the kernel's VXLAN device")
-	f.BoolVar(&s.overview, "overview", false, "measure containers in a lab whose wire carries single frames, and print a summary")
-	f.StringSliceVar(&s.wires, "wires", []string{wireCard.name}, "with --overview: `names` of the wires: card, and vm, whose uplinks lack tunnel and UDP segmentation offload")
-	f.BoolVar(&s.loaded, "loaded", false, "with --to and --overview: also measure round trips beside a bulk flow, which uses "+loadedCongestion+" unless you give --congestion-control")
+	f.BoolVar(&s.overview, "overview", false, "measure containers in a lab with a simulated NIC, and print a summary")
+	f.StringSliceVar(&s.wires, "wires", []string{wireCard.name}, "with --overview: `names` of the simulated links: card, a NIC with offloads, and vm, which lacks tunnel and UDP segmentation offload")
+	f.BoolVar(&s.loaded, "loaded", false, "with --to and --overview: also measure latency under load from a bulk flow, which uses "+loadedCongestion+" unless you give --congestion-control")
 	f.StringSliceVar(&s.Contenders, "contenders", []string{wordDefault}, "`names` of the contenders, separated by commas; their baselines are added")
 	f.StringSliceVar(&s.Workloads, "workloads", nil, "`names` of the workloads, separated by commas (default all)")
-	f.IntVar(&s.Rounds, "rounds", matrixPace.rounds, fmt.Sprintf("how often to measure everything; %d with --overview", overviewPace.rounds))
+	f.IntVar(&s.Rounds, "rounds", matrixPace.rounds, fmt.Sprintf("number of repetitions of each measurement; %d with --overview", overviewPace.rounds))
 	f.DurationVar(&s.Duration, "duration", matrixPace.duration, fmt.Sprintf("length of each measurement; %v with --to and --overview", nodePace.duration))
 	f.DurationVar(&s.Warmup, "warmup", matrixPace.warmup, fmt.Sprintf("unmeasured traffic before each measurement; %v or more with --to and --overview", nodePace.warmup))
 	f.StringVar(&s.Congestion, "congestion-control", "", "`name` of the TCP congestion control, such as cubic or bbr (default: this machine's)")
-	f.BoolVar(&s.quick, "quick", false, fmt.Sprintf("%d round of %v after a warm-up of %v, to see whether it works", quickPace.rounds, quickPace.duration, quickPace.warmup))
+	f.BoolVar(&s.quick, "quick", false, fmt.Sprintf("%d round of %v after a warm-up of %v, as a smoke test", quickPace.rounds, quickPace.duration, quickPace.warmup))
 	f.StringVar(&s.json, "json", "", "write the results to this `file`")
 	f.StringVar(&s.html, "html", "", "write a self-contained page with plots to this `file`")
 	f.BoolVar(&s.check, "check", false, "exit with 1 if a floor or limit of the full matrix is missed or not measured")
@@ -95,35 +95,6 @@ func Command() *cobra.Command {
 	f.StringVar(&s.Overlayctl, "overlayctl", "", "`path` of the program that creates the clusters of labs (default: this one)")
 	cmd.AddCommand(showCommand())
 	return cmd
-}
-
-// describeChoice lists contenders and workloads.
-func describeChoice() string {
-	var out strings.Builder
-	width := contenderWidth(contenders())
-	var loads []string
-	for _, l := range overviewLoads(true, "") {
-		if l.Name != loadedWorkload {
-			loads = append(loads, l.Name)
-		}
-	}
-	fmt.Fprintf(&out, "With --to and --overview, the contenders are %s.\nTheir workloads are %s.\n--loaded adds %s.\n\n",
-		contenderNames(overviewContenders()), strings.Join(loads, ", "), loadedWorkload)
-	out.WriteString("Contenders of the full matrix; those with a star are the default:\n")
-	for _, c := range contenders() {
-		star := " "
-		if c.byDefault {
-			star = "*"
-		}
-		fmt.Fprintf(&out, "%s %-*s  %s\n", star, width, c.name, c.about)
-	}
-	fmt.Fprintf(&out, "  %-*s  all of them\n", width, wordAll)
-	fmt.Fprintf(&out, "  %-*s  those with a star\n\nWorkloads:\n", width, wordDefault)
-	width = workloadWidth(workloads())
-	for _, w := range workloads() {
-		fmt.Fprintf(&out, "  %-*s  %s\n", width, w.Name, w.About)
-	}
-	return strings.TrimSuffix(out.String(), "\n")
 }
 
 // prepare checks the flags and returns the run that they ask for.

@@ -14,6 +14,7 @@ import (
 // wire is a kind of link between the two hosts.
 type wire struct {
 	name, about string
+	help        string          // appended to the help of its contenders
 	offloads    map[string]bool // differences from a default veth; see testbed.HostSpec
 	ipv6        bool            // the underlay is IPv6 only
 	card        bool            // a bridge joins the hosts, which receive as from a network card; see testbed.HostSpec
@@ -30,10 +31,11 @@ func (w *wire) address(n byte) netip.Prefix {
 // The wires.
 var (
 	wireOffload = wire{name: "offload", about: "wire with tunnel offload, as a veth is by default"}
-	wireBare    = wire{name: "bare", about: "wire without tunnel offload", offloads: map[string]bool{"tunnel": false}}
-	wireIPv6    = wire{name: "ipv6", about: "wire with tunnel offload and IPv6 between the hosts", ipv6: true}
-	wireCard    = wire{name: "card", about: "bridge that delivers single frames to devices with GRO, as network cards do", card: true}
-	wireVM      = wire{name: "vm", about: "wire that carries single frames, from uplinks without tunnel or UDP segmentation offload, as on many cloud VMs",
+	wireBare    = wire{name: "bare", about: "wire without tunnel offload", help: ", on an uplink without tunnel offload", offloads: map[string]bool{"tunnel": false}}
+	wireIPv6    = wire{name: "ipv6", about: "wire with tunnel offload and IPv6 between the hosts", help: ", over an IPv6 underlay", ipv6: true}
+	wireCard    = wire{name: "card", about: "bridge that delivers single frames to devices with GRO, as network cards do",
+		help: ", on a simulated NIC: MTU-sized frames and GRO", card: true}
+	wireVM = wire{name: "vm", about: "wire that carries single frames, from uplinks without tunnel or UDP segmentation offload, as on many cloud VMs",
 		card: true, offloads: map[string]bool{"tunnel": false, "uso": false, "tx-gso-list": false}}
 )
 

@@ -20,23 +20,26 @@ func packets(name string, size, flows int) workload {
 		from = fmt.Sprintf("%d flows", flows)
 	}
 	return stream(name, fmt.Sprintf("UDP, %s of datagrams with %d bytes, sent as fast as the sender can, many in one call: thousands a second, and what was lost", from, size),
+		fmt.Sprintf("UDP packet rate and loss, %d bytes, %s, batched sends", size, from),
 		load.UDPConfig{Size: size, Flows: flows})
 }
 
 // plain returns a UDP workload with one datagram per system call and default socket buffers. rate is in datagrams per
 // second; 0 = unlimited.
 func plain(name string, size int, rate float64) workload {
-	pace := "as fast as the sender can"
+	pace, limit := "as fast as the sender can", ""
 	if rate > 0 {
-		pace = fmt.Sprintf("%.0f a second", rate)
+		pace, limit = fmt.Sprintf("%.0f a second", rate), fmt.Sprintf(" at %.0f packets/s", rate)
 	}
 	return stream(name, fmt.Sprintf("UDP, 1 flow of datagrams with %d bytes, %s, one in each call: thousands a second, and what was lost", size, pace),
+		fmt.Sprintf("UDP packet rate and loss, %d bytes, 1 flow%s, one datagram per system call", size, limit),
 		load.UDPConfig{Size: size, Rate: rate, Plain: true})
 }
 
 // stream returns a UDP workload. Each run fills in the endpoints and duration of c.
-func stream(name, about string, c load.UDPConfig) workload {
+func stream(name, about, help string, c load.UDPConfig) workload {
 	return workload{
+		help: help,
 		Workload: report.Workload{
 			Name:  name,
 			About: about,

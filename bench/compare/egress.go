@@ -126,8 +126,10 @@ func attachToBridge(c *benchhost.Container, host *testbed.Host, number int) (err
 func egressBulk(name string, direction load.Direction) workload {
 	w := bulk(name, 1, direction)
 	w.About = "TCP, 1 flow from a container to a host outside of its network, by way of its own host"
+	w.help = "TCP egress throughput from a container to an external host, 1 flow"
 	if direction == load.Reverse {
 		w.About = "TCP, 1 flow to a container from a host outside of its network, by way of its own host"
+		w.help = "TCP throughput from an external host to a container, 1 flow"
 	}
 	w.outside, w.scenario, w.setUpPath = true, egressScenario(1), setUpEgress(1)
 	return w
@@ -137,6 +139,7 @@ func egressBulk(name string, direction load.Direction) workload {
 // same source port, one loses its SYN and takes a second.
 func connectBurst(name string, count, containers int) workload {
 	return workload{
+		help: fmt.Sprintf("SYN loss under SNAT: %d connections from %d containers to one external port", count, containers),
 		Workload: report.Workload{
 			Name: name,
 			About: fmt.Sprintf("TCP, %d connections from %d containers to one address and port outside of their network, as fast as they go: how many took 1 or 3 s, as when a SYN is lost, and packets dropped for want of a port",

@@ -15,6 +15,7 @@ func roundTrips(name string, busy bool) workload {
 		return report.Metric{Name: name, Title: title, Unit: "us", Better: report.Less, Compared: true, Digits: 1}
 	}
 	w := workload{
+		help: "TCP round-trip latency on an idle path",
 		Workload: report.Workload{
 			Name:    name,
 			About:   "Round trip of 1 byte over TCP, there and back, one at a time on an idle path",
@@ -26,6 +27,7 @@ func roundTrips(name string, busy bool) workload {
 	}
 	if busy {
 		w.About = "Round trip of 1 byte over TCP, there and back, one at a time beside 1 flow of TCP as fast as it goes"
+		w.help = "TCP round-trip latency under load from 1 bulk flow"
 		w.run = func(ctx context.Context, s *contenderLab, t timing) ([]float64, error) {
 			return besideBulk(ctx, s.path, t)
 		}
@@ -59,6 +61,7 @@ func besideBulk(ctx context.Context, p path, t timing) ([]float64, error) {
 // connections returns a workload that opens TCP connections sequentially.
 func connections() workload {
 	return workload{
+		help: "TCP connection rate, one at a time",
 		Workload: report.Workload{
 			Name:    "connect",
 			About:   "TCP connections opened one after the other: thousands a second",

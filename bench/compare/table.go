@@ -37,6 +37,7 @@ type bigTable struct {
 func table(name string, stations int, rate float64) workload {
 	b := &bigTable{stations: stations, rate: rate}
 	return workload{
+		help: fmt.Sprintf("TCP throughput with %d FDB entries and %.0f MAC moves/s", stations, rate),
 		Workload: report.Workload{
 			Name: name,
 			About: fmt.Sprintf("TCP, 1 flow out of a host that has learned %d stations in %d networks, while %.0f a second of them move and announce it; ALONE is before they do",

@@ -28,7 +28,8 @@ type timing struct {
 // workload is one kind of traffic. run returns a value for each metric, in their order.
 type workload struct {
 	report.Workload
-	run func(ctx context.Context, s *contenderLab, t timing) ([]float64, error)
+	help string // its line in --help; About is part of the released JSON
+	run  func(ctx context.Context, s *contenderLab, t timing) ([]float64, error)
 	// scenario, if set, describes a temporary lab that is created for each measurement.
 	scenario func(c *contender) testbed.Scenario
 	// setUpPath, if set, replaces contenderLab.setUpPath in that lab.
