@@ -75,7 +75,7 @@ ip netns add c2
 echo 0 >/proc/sys/net/ipv4/ip_forward
 rm -rf /var/lib/overlayd /etc/overlayd
 host >/out/before
-echo "man-db man-db/auto-update boolean false" | debconf-set-selections # which takes half a minute
+rm -f /var/lib/man-db/auto-update # or each installation updates the index of manual pages
 
 apt-get install -y --no-install-recommends /out/overlayd.deb
 systemctl is-active overlayd
