@@ -207,9 +207,9 @@ lint-format:
 	if [ -n "$$bad" ]; then printf '%s: not formatted; run gofmt -w on it\n' $$bad >&2; exit 1; fi
 
 # With the settings of the tests, the linters find the compiled packages in the build cache.
-lint-vet lint-staticcheck lint-api lint-generated: export CGO_ENABLED := 0
-lint-vet lint-staticcheck lint-api lint-generated: export GOFLAGS += -trimpath
-lint-vet lint-staticcheck lint-api lint-generated: export GOGC := 400
+lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-vteps: export CGO_ENABLED := 0
+lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-vteps: export GOFLAGS += -trimpath
+lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-vteps: export GOGC := 400
 
 lint-vet:
 	$(GO) vet $(TAGS) ./... $(CHECKS)
