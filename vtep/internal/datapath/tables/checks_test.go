@@ -270,9 +270,17 @@ func TestLeaveChecks(t *testing.T) {
 	s.check([]check{
 		{"unknown sender without isolation", tcp4(opts{SrcMAC: stranger}), refused, static},
 		{"sender at another port", frame, refused, portOf(sender, otherPort)},
+		{"sender with a policy", frame, refused, filteredBy(sender, policyDevice)},
 		{"over IPv4", frame, fast, nil},
 		{"the kernel cannot change the protocol", tcp6(opts{}), fates{queued, dropped}, both(tunnelled, sentAs(header.EtherTypeIPv4))},
 	}, way{PortName, 0})
+	s.check([]check{
+		{"sender with a policy", frame, fast, filteredBy(sender, policyDevice)},
+		{"unknown receiver", tcp4(opts{DstMAC: stranger}), refused, nil},
+		{"another EtherType", patch(frame, 12, 0x88, 0xb5), ignored, nil},
+		{"workers are behind", frame, workersFirst, workersBehind(1)},
+		{"multicast", tcp4(opts{DstMAC: addr.MAC{1, 0, 0x5e, 5: 1}}), fates{consumed, consumed}, nil},
+	}, way{policyName, 0})
 
 	// All fragments of a packet take one path through the underlay.
 	for _, name := range []string{LeaveName, PortName} {
@@ -457,6 +465,7 @@ func TestArriveChecks(t *testing.T) {
 		{"unknown receiver without isolation", tcp4(opts{DstMAC: stranger}), aliveOnly, both(static, marked(viaTAP, 0))},
 		{"receiver on another host", frame, refused, stationAt(1, receiver)},
 		{"receiver without a port", frame, aliveOnly, both(portOf(receiver, 0), marked(viaTAP, 0))},
+		{"receiver with a policy", frame, fast, both(filteredBy(receiver, policyDevice), marked(policyDevice|markTAP, policyDevice|markTAP))},
 		{"during a capture", frame, fast, both(watched, marked(viaTAP, ownPort))},
 		{"TAP of a bridge is down", frame, fast, tapIsDown},
 		{"for a TAP on the host", toHost, fast, hostTAP},

@@ -33,6 +33,8 @@ const (
 	queued    fate = "passed on and counted at its gate"
 	passed    fate = "passed on"
 	dropped   fate = "dropped"
+	toTAP     fate = "redirected to the TAP"
+	consumed  fate = "consumed"
 )
 
 // fates are those with a heartbeat and without.
@@ -75,7 +77,13 @@ var (
 // vpnName stands for overlayd_arrive on a tun device.
 const vpnName = ArriveName + " on a VPN"
 
-func (w way) leaves() bool   { return w.program == LeaveName || w.program == PortName }
+// policyName stands for overlayd_leave on the policy port.
+const policyName = LeaveName + " on the policy port"
+
+func (w way) leaves() bool {
+	return w.program == LeaveName || w.program == PortName || w.program == policyName
+}
+
 func (w way) family() family { return familyOf(vteps[w.peer]) }
 
 // The two stations are those of the default frames of frametest. The way decides which of them is on this host.
@@ -115,6 +123,9 @@ func (s *scene) check(rows []check, ways ...way) {
 	for _, s.way = range ways {
 		if load := map[string]func(Outlet) (*ebpf.Program, error){LeaveName: s.tables.LoadLeave, PortName: s.tables.LoadPort}[s.program]; load != nil {
 			s.programs[s.program] = s.load(load(Outlet{VNI: vni, Relay: 7}))
+		}
+		if s.program == policyName {
+			s.programs[s.program] = s.load(s.tables.LoadLeave(Outlet{VNI: vni, Relay: 7, TAP: tapDevice}))
 		}
 		if s.program == vpnName && s.tun == nil {
 			prog, err := s.tables.ArriveVPN()
@@ -186,6 +197,10 @@ func (s *scene) try(c check, alive bool) error {
 	switch {
 	case s.program == PortName && want == queued: // the program of the TAP counts it
 		want = passed
+	case s.program == policyName && (want == queued || want == passed) && s.real: // its verdict is not visible
+		want = passed
+	case s.program == policyName && (want == queued || want == passed):
+		want = toTAP
 	case s.program == vpnName && (p.GSOSize > 0 || p.Tagged): // a tun device cannot receive these
 		return nil
 	case s.program == UplinkName && (alive || s.real):
@@ -228,8 +243,12 @@ func (s *scene) try(c check, alive bool) error {
 		got = answered
 	case !bytes.Equal(r.Data, p.Data):
 		return fmt.Errorf("changed to %x", r.Data)
+	case r.Verdict == bpf.Redirected && s.program == policyName && atGate == 0:
+		got = toTAP
 	case r.Verdict == bpf.Redirected:
 		got = split
+	case r.Verdict == bpf.Consumed:
+		got = consumed
 	case r.Verdict != bpf.Next:
 		return fmt.Errorf("verdict %d", r.Verdict)
 	case atGate != 0:
@@ -366,6 +385,13 @@ func stationAt(at fdb.VTEPID, mac addr.MAC, ips ...netip.Addr) given {
 }
 
 func portOf(mac addr.MAC, device int) given { return func(s *scene) { s.setPort(mac, device) } }
+
+// filteredBy lets a network policy select a station at its own port.
+func filteredBy(mac addr.MAC, policyPort int) given {
+	return func(s *scene) {
+		s.mirror.SetPort(mac.String(), &Port{Device: ownPort, MACs: []addr.MAC{mac}, PolicyPort: policyPort})
+	}
+}
 
 // Packets.
 

@@ -28,6 +28,7 @@ const (
 	// A test run of a program has its packet come from the loopback device.
 	ownPort, otherPort = 1, 2
 	tapDevice          = 5
+	policyDevice       = 8
 )
 
 var (
