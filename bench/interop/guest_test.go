@@ -25,7 +25,7 @@ func TestDebianKernel(t *testing.T) {
 		linktest.Skip(t, "needs amd64")
 	}
 	linktest.Need(t, "qemu-system-x86_64", "dash", "wg", "/usr/lib/cni/ptp")
-	runGuest(t, "amd64", "^TestKernelForwarding$/default|^TestUplinks$|^TestDoctorAloneConntrack$|^TestTracer")
+	runGuest(t, "amd64", "^TestKernelForwarding$/default|^TestUplinks$|^TestDoctorAloneConntrack$|^TestTracer|^TestPolicy$")
 }
 
 // TestArm64 runs the packet path of the arm64 build on Debian's arm64 kernel. It includes the checks of the BPF programs, which
@@ -60,6 +60,7 @@ func runGuest(t *testing.T, arch, tests string, packages ...string) {
 		run("go", "build", "-ldflags=-s", "-o", files, "../../cmd/"+name)
 		linktest.Must(t, os.WriteFile(filepath.Join(files, name+".lock"), []byte("done"), 0o600)) // for programtest.Once
 	}
+	run("install", "-D", "../../docs/policy.md", folder+"/root/docs/policy.md") // TestPolicy runs its example
 	tests = cmp.Or(os.Getenv("OVERLAYD_GUEST_RUN"), tests)
 	script := fmt.Sprintf("export CI=true %s=1 OVERLAYD_TEST_SHARED=/test\n", guestEnv)
 	for _, p := range append(packages, "cmd/internal/doctor/kerneldrops", "bench/interop") {

@@ -3,6 +3,7 @@
 package interop
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -30,6 +32,7 @@ type attempt struct {
 	from     *station
 	protocol string
 	to       netip.AddrPort
+	port     int          // its source port; 0 = a new one
 	spoofed  netip.Addr   // its source; invalid = the sender's own
 	frame    *forgedFrame // what the datagram carries
 
@@ -59,9 +62,11 @@ func (f *forgedFrame) with(payload []byte) []byte {
 // sinks are servers that record each datagram, so a leak shows even if no reply gets back.
 type sinks struct{ arrived sync.Map }
 
-func (s *sinks) serve(t *testing.T, at place) {
+func (s *sinks) serve(t *testing.T, at place) { s.serveAt(t, at, sinkPort) }
+
+func (s *sinks) serveAt(t *testing.T, at place, port uint16) {
 	on(t, at, func() error {
-		l, err := net.ListenTCP("tcp", &net.TCPAddr{Port: sinkPort})
+		l, err := net.ListenTCP("tcp", &net.TCPAddr{Port: int(port)})
 		if err != nil {
 			return err
 		}
@@ -71,7 +76,7 @@ func (s *sinks) serve(t *testing.T, at place) {
 				c.Close()
 			}
 		}()
-		u := linktest.UDP(t, netip.AddrPortFrom(netip.IPv6Unspecified(), sinkPort))
+		u := linktest.UDP(t, netip.AddrPortFrom(netip.IPv6Unspecified(), port))
 		go func() {
 			b := make([]byte, 512)
 			for n, from, err := u.ReadFrom(b); err == nil; n, from, err = u.ReadFrom(b) {
@@ -83,10 +88,14 @@ func (s *sinks) serve(t *testing.T, at place) {
 	})
 }
 
+var probesSent atomic.Uint32
+
 // send reports whether a probe got an answer.
 func (p *attempt) send(payload string) (answered bool) {
 	const patience = time.Second
-	d := net.Dialer{Timeout: patience}
+	// conntrack would take a probe from a reused port for an open connection.
+	port := cmp.Or(p.port, 10000+int(probesSent.Add(1)%22000))
+	d := net.Dialer{Timeout: patience, LocalAddr: map[string]net.Addr{"tcp": &net.TCPAddr{Port: port}, "udp": &net.UDPAddr{Port: port}}[p.protocol]}
 	if p.spoofed.IsValid() {
 		d.LocalAddr = &net.UDPAddr{IP: p.spoofed.AsSlice()}
 		d.Control = func(_, _ string, c syscall.RawConn) (err error) {
@@ -118,17 +127,16 @@ func (p *attempt) send(payload string) (answered bool) {
 	return false
 }
 
-// check repeats the probes until all that should pass have passed. It then sends the others once more, because a closed cell proves
-// nothing while the way there is not ready.
-func (s *sinks) check(t *testing.T, when string, probes []*attempt) {
-	t.Helper()
+// rounds returns a function that sends each probe that has not got through yet. It returns the wrong ones, by whether they should pass.
+func (s *sinks) rounds(probes []*attempt) func() map[bool][]string {
 	var answered sync.Map
+	id := unique("probe")
 	got := func(p *attempt) bool {
 		_, answer := answered.Load(p)
-		_, arrived := s.arrived.Load(when + p.String())
+		_, arrived := s.arrived.Load(id + p.String())
 		return answer || arrived && (!p.passes || p.frame != nil)
 	}
-	round := func() (wrong map[bool][]string) {
+	return func() (wrong map[bool][]string) {
 		var running sync.WaitGroup
 		slots := make(chan struct{}, 256) // each dial holds a thread
 		for _, p := range probes {
@@ -136,7 +144,7 @@ func (s *sinks) check(t *testing.T, when string, probes []*attempt) {
 				slots <- struct{}{}
 				running.Go(func() {
 					defer func() { <-slots }()
-					if p.send(when + p.String()) {
+					if p.send(id + p.String()) {
 						answered.Store(p, true)
 					}
 				})
@@ -151,9 +159,33 @@ func (s *sinks) check(t *testing.T, when string, probes []*attempt) {
 		}
 		return wrong
 	}
+}
+
+// check repeats the probes until all that should pass have passed. It then sends the others once more, because a closed cell proves
+// nothing while the way there is not ready.
+func (s *sinks) check(t *testing.T, when string, probes []*attempt) {
+	t.Helper()
+	round := s.rounds(probes)
 	for end := time.Now().Add(time.Minute); len(round()[true]) > 0 && time.Now().Before(end); {
 	}
+	reportProbes(t, when, round())
+}
+
+// await is check for the time after a change of policy. It starts again while probes pass that the change will close.
+func (s *sinks) await(t *testing.T, when string, probes []*attempt) {
+	t.Helper()
+	round := s.rounds(probes)
 	wrong := round()
+	for end := time.Now().Add(30 * time.Second); len(wrong) > 0 && time.Now().Before(end); wrong = round() {
+		if len(wrong[false]) > 0 {
+			round = s.rounds(probes)
+		}
+	}
+	reportProbes(t, when, wrong)
+}
+
+func reportProbes(t *testing.T, when string, wrong map[bool][]string) {
+	t.Helper()
 	for passes := range wrong {
 		slices.Sort(wrong[passes])
 		t.Errorf("%s, these %s:\n%s", when, map[bool]string{true: "do not pass", false: "pass"}[passes], strings.Join(slices.Compact(wrong[passes]), "\n"))

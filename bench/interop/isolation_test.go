@@ -15,12 +15,13 @@ import (
 
 	"github.com/overlayd/overlayd/bench/engine"
 	lab "github.com/overlayd/overlayd/bench/testbed"
+	"github.com/overlayd/overlayd/internal/policy"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
 // TestIsolation sends real packets for each cell of the table in docs/security.md, on plain and encrypted networks and in both
-// families. It does so with the daemon running, after a firewall reload, and with the daemon dead.
+// families. It does so with the daemon running, after a firewall reload, with each kind of policy, and with the daemon dead.
 func TestIsolation(t *testing.T) {
 	linktest.Need(t, "ip", "nft", "iptables", "dockerd", "/usr/lib/cni/ptp")
 	w := newIsolationLab(t)
@@ -40,6 +41,13 @@ func TestIsolation(t *testing.T) {
 	w.sinks.check(t, "after a firewall reload", probes)
 	w.here.prints(`(?s)vxlan_port_closed`, "drops")
 
+	for _, d := range policy.Directions() {
+		w.isolate(t, d)
+		w.sinks.await(t, fmt.Sprintf("with an %v policy", d), w.probesWithPolicy(t, d))
+	}
+	w.removePolicies(t)
+	w.sinks.await(t, "after the policies", slices.DeleteFunc(slices.Clone(probes), func(p *attempt) bool { return !p.passes }))
+
 	w.there.kill() // a running peer would go on probing, and might move to the other address family
 	w.here.kill()
 	// The rules do not know the veth of a container that starts now.
@@ -53,12 +61,13 @@ func TestIsolation(t *testing.T) {
 type isolationRow struct {
 	from, to string
 	cells    map[string]string
+	policy   [2]string // by direction
 }
 
 func isolationTable(t *testing.T) (rows []isolationRow) {
 	text, err := os.ReadFile("../../docs/security.md")
 	linktest.Must(t, err)
-	_, table, _ := strings.Cut(string(text), "| from | to | bridged | internal | routed |\n")
+	_, table, _ := strings.Cut(string(text), "| from | to | bridged | internal | routed | ingress policy | egress policy |\n")
 	table, _, _ = strings.Cut(table, "\n\n")
 	from := ""
 	for _, line := range strings.Split(table, "\n")[1:] {
@@ -66,7 +75,7 @@ func isolationTable(t *testing.T) (rows []isolationRow) {
 		if cells[0] != "" {
 			from = cells[0]
 		}
-		row := isolationRow{from, cells[1], map[string]string{}}
+		row := isolationRow{from, cells[1], map[string]string{}, [2]string(cells[5:7])}
 		for i, kind := range []string{"bridged", "internal", "routed"} {
 			row.cells[kind] = regexp.MustCompile(`^(yes|no)`).FindString(cells[2+i])
 		}
@@ -193,7 +202,7 @@ func (w *isolationLab) addEndpoints(t *testing.T, n *isolatedNetwork) {
 	if n.kind == "bridged" {
 		publish = fmt.Sprintf("--publish %d:%d --publish %[1]d:%[2]d/udp", n.published, sinkPort)
 	}
-	n.client, n.near, n.far = add(w.here, ""), add(w.here, publish), add(w.there, "--alias "+n.name)
+	n.client, n.near, n.far = add(w.here, "--label role=client"), add(w.here, "--label role=server "+publish), add(w.there, "--label role=server --alias "+n.name)
 	settled(t, "the service address", func() (bool, string) {
 		var list struct {
 			Services []struct {

@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -21,6 +22,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	lab "github.com/overlayd/overlayd/bench/testbed"
+	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
@@ -102,6 +104,7 @@ func TestContainerTools(t *testing.T) {
 	hosts := toolHosts(t, 2, "containerd", "ctr", "podman")
 	t.Run("containerd", func(t *testing.T) { withContainerd(t, hosts) })
 	t.Run("Podman", func(t *testing.T) { withPodman(t, hosts) })
+	t.Run("Podman with a policy", func(t *testing.T) { policyWithPodman(t, hosts) })
 }
 
 // withContainerd has `ctr run --cni` start containers.
@@ -171,6 +174,23 @@ func withPodman(t *testing.T, hosts []*toolHost) {
 	if left := hosts[0].ends(); len(left) > 0 {
 		t.Errorf("left are %v", left)
 	}
+}
+
+// policyWithPodman runs the example of docs/policy.md, and a container that it keeps out.
+func policyWithPodman(t *testing.T, hosts []*toolHost) {
+	hosts[0].applyPolicies(policyExamples(t, "Any container")[0])
+	p := newPoliced(t)
+	for i, line := range append(lines(policyExamples(t, "Podman")[0]), "podman run -d --network blue --name web shop") {
+		h, args := hosts[i%2], strings.Fields(line)
+		podman, name := h.podman(t), args[slices.Index(args, "--name")+1]
+		podman(append(args[1:len(args)-1], "--rootfs", h.root, "/bin/busybox", "sleep", "1000")...)
+		defer podman("rm", "-f", "-t", "0", name)
+		ns, err := link.OpenNamespace("/proc/" + podman("inspect", "--format", "{{.State.Pid}}", name) + "/ns/net")
+		linktest.Must(t, err)
+		defer ns.Close()
+		p.add(name, ns)
+	}
+	p.await(t, "with the policy", p.matrix(onlyToDatabase(true, "api-1")))
 }
 
 // get asks a web server from the host.
