@@ -103,7 +103,7 @@ func (n *Node) CallingWorker(ctx context.Context) (id string, ok bool) {
 
 // mux serves the control port.
 func (m *member) mux() http.Handler {
-	s, limit := services{m.peers, m.creds, &m.node.handlers}, connect.WithReadMaxBytes(peer.MaxRequest)
+	s, limit := services{m.peers, m.creds, &m.node.handlers}, peer.HandlerOptions()
 	mux, forMembers := http.NewServeMux(), m.peers.ForMembers
 	m.manager.Register(mux)
 	m.split.Register(mux)

@@ -45,7 +45,7 @@ type secretsAnswer struct {
 // Register adds the services that only managers answer. Callers without a certificate can only join, and ask whether a
 // node is a member.
 func (m *Manager) Register(mux *http.ServeMux) {
-	limit := connect.WithReadMaxBytes(peer.MaxRequest)
+	limit := peer.HandlerOptions()
 	mux.HandleFunc("GET "+MembershipPath, m.serveMembership)
 	mux.HandleFunc("GET "+secretsPath, m.serveSecretsIndex)
 	mux.Handle(peerv1connect.NewJoinServiceHandler(m, limit))

@@ -31,6 +31,12 @@ const (
 	MaxAnswer  = 1024     // limit for a short JSON response
 )
 
+// HandlerOptions are those of the services on the control port. Short responses are not compressed, because a gzip writer allocates
+// about a megabyte.
+func HandlerOptions() connect.HandlerOption {
+	return connect.WithHandlerOptions(connect.WithReadMaxBytes(MaxRequest), connect.WithCompressMinBytes(16<<10))
+}
+
 const (
 	// CallTimeout limits one request to one manager.
 	CallTimeout = 5 * time.Second
