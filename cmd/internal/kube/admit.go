@@ -72,6 +72,7 @@ func (e *enforcer) uncached(current *networkingv1.NetworkPolicy) bool {
 func (e *enforcer) admit(ctx context.Context, req *overlaydv1.AdmitPodRequest, current []*networkingv1.NetworkPolicy) ([]netip.Addr, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	addresses := convert.Addrs(req.Ips)
 	switch {
 	case e.mode == policyAudit, e.mode == policyOff:
 		return nil, nil
@@ -79,7 +80,8 @@ func (e *enforcer) admit(ctx context.Context, req *overlaydv1.AdmitPodRequest, c
 		return nil, errUnsynced
 	case slices.ContainsFunc(current, e.uncached):
 		return nil, errStale
-	case !e.needed():
+	case !e.needed(): // the first policy may come while the pod pulls its image, and has no address in the API
+		e.claims.Add(req.Uid, addresses, nil)
 		return nil, nil
 	case e.pods == nil:
 		return nil, errStale
@@ -92,8 +94,7 @@ func (e *enforcer) admit(ctx context.Context, req *overlaydv1.AdmitPodRequest, c
 	if _, known, _ := e.pods.namespaces.GetByKey(pod.Namespace); !known {
 		return nil, errStale
 	}
-	addresses := convert.Addrs(req.Ips)
-	e.claims.Add(pod, addresses)
+	e.claims.Add(string(pod.UID), addresses, pod.Addresses)
 	if err := e.pass(ctx); errors.Is(err, errWaiting) {
 		return nil, errStale
 	} else if err != nil {

@@ -105,7 +105,7 @@ func (e *enforcer) follow(ctx context.Context) {
 		e.pods = e.watchPods(ctx)
 	} else if !needed && e.pods != nil {
 		e.pods.stop()
-		e.pods, e.claims = nil, netpol.Claims{}
+		e.pods = nil
 	}
 }
 

@@ -67,12 +67,12 @@ type claim struct {
 	replaces  []netip.Addr // those in the pod's status, which may be of a former sandbox
 }
 
-// Add gives addresses to a pod, and takes them from others.
-func (c Claims) Add(p *Pod, addresses []netip.Addr) {
+// Add gives addresses to a pod, and takes them from others. status has those that the API lists for it.
+func (c Claims) Add(uid string, addresses, status []netip.Addr) {
 	maps.DeleteFunc(c, func(_ string, other claim) bool {
 		return slices.ContainsFunc(other.addresses, func(a netip.Addr) bool { return slices.Contains(addresses, a) })
 	})
-	c[string(p.UID)] = claim{addresses, p.Addresses}
+	c[uid] = claim{addresses, status}
 }
 
 // ClaimsOf recovers the claims from the world of an earlier process, which may be nil.

@@ -93,7 +93,7 @@ func TestSubjects(t *testing.T) {
 	} {
 		claims := Claims{}
 		for _, x := range c.claims {
-			claims.Add(x.Pod, ips(x.address))
+			claims.Add(x.Name, ips(x.address), x.Addresses)
 		}
 		got := Subjects(c.pods, claims, "here")
 		if owners(got) != c.want || len(claims) != c.left {
@@ -108,7 +108,7 @@ func TestSubjects(t *testing.T) {
 func TestClaimsOutlastTheAgent(t *testing.T) {
 	local, remote, claims := pod("a", 1), pod("b", 1, 3), Claims{}
 	remote.Node = "there"
-	claims.Add(local, ips(2))
+	claims.Add("a", ips(2), nil)
 	recovered := ClaimsOf(&policy.World{Subjects: Subjects([]*Pod{local, remote}, claims, "here")})
 	remote.Addresses = nil
 	if got := Subjects([]*Pod{local, remote}, recovered, "here"); owners(got) != "a=2" || !got[0].Local || len(ClaimsOf(nil)) > 0 {
