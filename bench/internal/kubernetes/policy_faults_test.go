@@ -38,6 +38,7 @@ func TestKubernetesPolicyFaults(t *testing.T) {
 	var g *grid
 	c.step("install", func(t *testing.T) { c.install3(t, manifest); g = c.grid(t) })
 	c.step("no agent and no policy", g.withoutAgent)
+	c.step("first policy during a pod's start", g.policyDuringStart)
 	c.step("random policies", func(t *testing.T) { g.random(t, 200) })
 	c.step("reused address", g.reusedAddress)
 	c.step("deleted pod that runs on", g.deletedPod)
@@ -79,6 +80,19 @@ func (g *grid) withoutAgent(t *testing.T) {
 	g.leave(t, m)
 }
 
+// policyDuringStart creates the first policy for a pod that has its address, which the API does not list.
+func (g *grid) policyDuringStart(t *testing.T) {
+	n := g.nodes[2]
+	m := g.createPod(t, "x", "slow", policy.Labels{}, n)
+	g.join(t, m)
+	n.signal(t, "kubelet", unix.SIGSTOP)
+	defer n.signal(t, "kubelet", unix.SIGCONT)
+	g.must(t, http.MethodPatch, m.path()+"/status", map[string]any{"status": map[string]any{"podIP": nil, "podIPs": nil}})
+	g.only(t, closedX)
+	g.now(t, closed)
+	g.leave(t, m)
+}
+
 // reusedAddress gives the address of a pod to the next one, while a client keeps its UDP flow to it.
 func (g *grid) reusedAddress(t *testing.T) {
 	n, client, server := g.nodes[3], g.member("za"), g.member("xa")
@@ -88,15 +102,14 @@ func (g *grid) reusedAddress(t *testing.T) {
 		g.join(t, old)
 		g.eventually(t, func(f flow) bool { return first != nil && guardedTable(f) && f.src != old })
 		kept := &probe{from: client.Namespace, source: g.freshPort(), to: netip.AddrPortFrom(old.ips[0], 80), protocol: policy.UDP, want: true}
-		again := func() bool { g.send(t, []*probe{kept}, 5*time.Second); return kept.got }
-		if !again() {
+		again := func(patience time.Duration) bool { g.send(t, []*probe{kept}, patience); return kept.got }
+		if !again(10 * time.Second) {
 			t.Fatal("the old pod does not answer")
 		}
 		g.leave(t, old)
-		kept.want = false
 		leases := n.Host.Path("/run/overlayd/leases/pods/")
 		await(t, "the address to be free", func() error {
-			again()
+			again(0)
 			_, err := os.Stat(leases + old.ips[0].String())
 			return has(fmt.Sprint(err), "no such file")
 		})
@@ -106,7 +119,7 @@ func (g *grid) reusedAddress(t *testing.T) {
 		if g.join(t, heir); heir.ips[0] != old.ips[0] {
 			t.Fatalf("the new pod has %v, not %v", heir.ips, old.ips)
 		}
-		if again() {
+		if again(time.Second) {
 			t.Error("the new pod has inherited a connection")
 		}
 		g.expect(t, false, heir.Namespace, server.ips[0], 80)

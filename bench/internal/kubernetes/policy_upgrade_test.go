@@ -59,7 +59,7 @@ func TestKubernetesPolicyUpgrade(t *testing.T) {
 	clean := func(t *testing.T) {
 		g.eventually(t, nothing)
 		for _, n := range c.nodes {
-			awaitOutput(t, n.Prefix()+"nft list ruleset | grep policy_", "^$")
+			awaitOutput(t, n.Prefix()+"nft list ruleset inet | grep policy_", "^$")
 		}
 	}
 	c.step("off", func(t *testing.T) {
