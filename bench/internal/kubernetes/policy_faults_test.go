@@ -93,7 +93,7 @@ func (g *grid) policyDuringStart(t *testing.T) {
 	g.leave(t, m)
 }
 
-// reusedAddress gives the address of a pod to the next one, while a client keeps its UDP flow to it.
+// reusedAddress gives the address of a pod to the next one, while a client keeps its UDP flow and its ping to it.
 func (g *grid) reusedAddress(t *testing.T) {
 	n, client, server := g.nodes[3], g.member("za"), g.member("xa")
 	for i, first := range [][]string{nil, {guarded}} { // the old pod ends before the first policy, or under one
@@ -106,6 +106,9 @@ func (g *grid) reusedAddress(t *testing.T) {
 		if !again(10 * time.Second) {
 			t.Fatal("the old pod does not answer")
 		}
+		_, stop := g.start("ping", fmt.Sprint("exec ", client.enter(), "ping -qi0.05 ", old.ips[0]), nil)
+		echoes := func(m *member) string { return sh(t, "%s nstat -asz IcmpInEchos | awk '/Icmp/ { print $2 }'", m.enter()) }
+		soon(t, "pings", func() error { return has(echoes(old), "^[1-9]") })
 		g.leave(t, old)
 		leases := n.Host.Path("/run/overlayd/leases/pods/")
 		await(t, "the address to be free", func() error {
@@ -119,9 +122,10 @@ func (g *grid) reusedAddress(t *testing.T) {
 		if g.join(t, heir); heir.ips[0] != old.ips[0] {
 			t.Fatalf("the new pod has %v, not %v", heir.ips, old.ips)
 		}
-		if again(time.Second) {
+		if before := echoes(heir); again(time.Second) || echoes(heir) != before {
 			t.Error("the new pod has inherited a connection")
 		}
+		stop()
 		g.expect(t, false, heir.Namespace, server.ips[0], 80)
 		g.now(t, func(f flow) bool { return guardedTable(f) || f.dst == heir })
 		g.leave(t, heir)

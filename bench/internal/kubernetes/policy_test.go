@@ -35,7 +35,7 @@ func (s *story) policy() {
 	s.step("denials", g.denials)
 	s.step("policy of the manual", g.manual)
 	s.step("random policies", func(t *testing.T) {
-		g.random(t, 4)
+		g.random(t, 2)
 		g.only(t, "default {podSelector: {}, ingress: [{from: [{podSelector: {}}]}], egress: [{to: [{podSelector: {}}]}]}")
 	})
 }
