@@ -107,7 +107,9 @@ func (g *grid) reusedAddress(t *testing.T) {
 			t.Fatal("the old pod does not answer")
 		}
 		_, stop := g.start("ping", fmt.Sprint("exec ", client.enter(), "ping -qi0.05 ", old.ips[0]), nil)
-		echoes := func(m *member) string { return sh(t, "%s nstat -asz IcmpInEchos | awk '/Icmp/ { print $2 }'", m.enter()) }
+		echoes := func(m *member) string {
+			return sh(t, "%s nstat -asz IcmpInEchos | awk '/Icmp/ { print $2 }'", m.enter())
+		}
 		soon(t, "pings", func() error { return has(echoes(old), "^[1-9]") })
 		g.leave(t, old)
 		leases := n.Host.Path("/run/overlayd/leases/pods/")
