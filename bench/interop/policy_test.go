@@ -3,7 +3,10 @@
 package interop
 
 import (
+	"errors"
 	"fmt"
+	"io"
+	"net"
 	"net/netip"
 	"os"
 	"regexp"
@@ -11,6 +14,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	lab "github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/dataplane/addr"
@@ -162,7 +168,8 @@ func TestPolicy(t *testing.T) {
 	reportProbes(t, "during the restart", <-leaks)
 
 	t.Log("large packets stay in the kernel")
-	d.manager.applyPolicies("{network: blue, policies: [{name: db, select: db, ingress: [{from: [api]}], egress: [{to: [api]}]}]}")
+	const allowing = "{network: blue, policies: [{name: db, select: db, ingress: [{from: [%s]}], egress: [{to: [api]}]}]}"
+	d.manager.applyPolicies(fmt.Sprintf(allowing, "api, web"))
 	for _, a := range db.addresses(t) {
 		awaitPing(t, api, a, fragmented)
 		settled(t, "the fast path to carry the database's traffic", func() (bool, string) {
@@ -172,6 +179,36 @@ func TestPolicy(t *testing.T) {
 			return o-out >= bulkBytes && i-in >= bulkBytes, fmt.Sprintf("%d bytes out and %d in", o-out, i-in)
 		})
 	}
+
+	t.Log("a client loses its right")
+	awaitPing(t, web, db.ip, 100)
+	echo := echoing(t, web, db)
+	echo("with the right")
+	again := &attempt{name: "web's former port", from: blue.all["web"], protocol: "tcp", to: netip.AddrPortFrom(db.ip, databasePort), port: 40001}
+	on(t, web, func() error { // the server closes first, so the port is free at once
+		c, err := (&net.Dialer{LocalAddr: &net.TCPAddr{Port: again.port}, Timeout: linktest.Patience}).Dial("tcp", again.to.String())
+		if err != nil {
+			return err
+		}
+		_, err = io.ReadAll(c)
+		return errors.Join(err, c.Close())
+	})
+	d.manager.applyPolicies(fmt.Sprintf(allowing, "api"))
+	blue.await(t, "without the right", []*attempt{{name: "web", from: again.from, protocol: "tcp", to: again.to}})
+	blue.check(t, "without the right", []*attempt{again})
+	d.worker.replace(release{}) // it starts with an empty flow cache
+	d.awaitFastPath(t)
+	echo("without the right")
+	on(t, d.worker.sandbox(network), func() error {
+		// What remains of each connection that has ended expires soon.
+		flows, err := netlink.ConntrackTableList(netlink.ConntrackTable, unix.AF_INET)
+		for _, f := range flows {
+			if f.Forward.Protocol == unix.IPPROTO_TCP && f.Forward.SrcPort == uint16(again.port) && f.TimeOut > 120 {
+				t.Errorf("conntrack keeps a closed connection for %d s: %v", f.TimeOut, f)
+			}
+		}
+		return err
+	})
 
 	t.Log("an address gets another owner")
 	flow := &attempt{name: "api's flow", from: blue.all["api"], protocol: "udp", to: netip.AddrPortFrom(db.ip, databasePort), port: 40000, passes: true}

@@ -38,6 +38,14 @@ func mark() []byte { return binary.NativeEndian.AppendUint32(nil, markEstablishe
 
 func ifname(key expr.MetaKey) []expr.Any { return []expr.Any{&expr.Meta{Key: key, Register: 1}} }
 
+const syn, ack = 2, 16
+
+// tcpFlags matches the TCP segments that have exactly these of the flags SYN and ACK.
+func tcpFlags(want byte) []expr.Any {
+	flags := nft.Field{Base: expr.PayloadBaseTransportHeader, Offset: 13, Size: 1}
+	return append(nft.Protocol(unix.IPPROTO_TCP), nft.Masked(flags.Load(), []byte{syn | ack}, []byte{want})...)
+}
+
 func portSet(name string) nftables.Set {
 	return nftables.Set{Name: Prefix + name, KeyType: nftables.TypeIFName, KeyByteOrder: binaryutil.NativeEndian}
 }
@@ -59,12 +67,12 @@ func Bridged(filter *policy.Filter, br Bridge) *nft.Ruleset {
 		if d == policy.Egress {
 			device = expr.MetaKeyIIFNAME
 		}
-		rules.Add("open connections, replies and related ICMP", open, accept)
+		// conntrack misses the last ACK of most connections, so it would take a SYN from the same port for part of the old one.
+		rules.Add("open TCP connections", open, nft.Not(tcpFlags(syn)), accept)
+		rules.Add("other open flows, and related ICMP", open, nft.Not(nft.Protocol(unix.IPPROTO_TCP)), accept)
 		allowLink(&rules)
 		if d == policy.Ingress { // conntrack has not seen what a container opened before its first policy
-			const flags, syn, ack = 13, 2, 16
-			rules.Add("a segment for a client, which cannot open a connection", nft.Protocol(unix.IPPROTO_TCP),
-				nft.Masked(nft.Field{Base: expr.PayloadBaseTransportHeader, Offset: flags, Size: 1}.Load(), []byte{syn | ack}, []byte{ack}),
+			rules.Add("a segment for a client, which cannot open a connection", tcpFlags(ack),
 				between(nft.DestinationPort(), nft.U16(firstEphemeral), nft.U16(1<<16-1)), accept)
 		}
 		rules.Add("", ifname(device), b.dispatch(portSet("isolated_"+d.String()), d, port))

@@ -24,7 +24,7 @@ package tables
 //		goto slow;
 //	if (net->on_host)
 //		return redirect(tap, INGRESS);
-//	skb->mark = to->mark && !capturing ? to->mark : tap | TAP; // to->mark: its port, or with a policy policy_port | TAP
+//	skb->mark = to->mark && !capturing ? to->mark : tap | TAP; // its port, or policy_port | TAP if filtered && !bypasses(skb)
 //	return redirect_peer(transit_veth);                  // to overlayd_down
 //	slow:
 //	if (alive && is_plain(inner))
@@ -315,6 +315,14 @@ func (p *program) findReceiver(fail string) {
 			p.load(asm.R1, asm.R0, stationMark)
 			p.put(portAt, asm.R1)
 			p.load(asm.R1, asm.R0, stationFlags)
+			p.Block(func(unfiltered string) {
+				p.Add(asm.Mov.Reg(asm.R2, asm.R1), asm.And.Imm(asm.R2, filtered), asm.JEq.Imm(asm.R2, 0, unfiltered))
+				p.load(asm.R1, asm.R0, stationPort)
+				p.put(savedAt, asm.R1)
+				p.checkFlow(false, end)
+				p.Move(portAt, savedAt, 4)
+				p.Jump(end)
+			})
 			p.Add(asm.And.Imm(asm.R1, router), asm.JEq.Imm(asm.R1, 0, end))
 			p.ifStaysTunnelled(fail)
 			p.Jump(end)

@@ -10,6 +10,7 @@
 //	port.go, leave.go, uplink.go   outgoing packets
 //	arrive.go, down.go             incoming packets
 //	steps.go                       the steps that several programs share
+//	flows.go                       the steps for containers with a network policy
 //	layout.go                      the maps, the transit veth, the registers and the stack
 //
 // The other files are the daemon's side of the maps.

@@ -295,6 +295,7 @@ const (
 	permitKeyAt  = -272
 	keyAt        = -288 // any other key
 	scratchAt    = -320 // 32 bytes for steer.Port.Bulk, a leaseKey, or the argument of a helper
+	flowKeyAt    = -512
 
 	leaseSourceAt = scratchAt + 8 // leaseKey.Source
 )
@@ -316,4 +317,5 @@ const (
 	portAt // station.Mark of the receiver
 	framesAt
 	bytesAt
+	savedAt // a field of a station, during another lookup
 )

@@ -18,7 +18,8 @@ package tables
 //	return NEXT;
 //
 // While a network policy selects a container, the bridge sends unicast to its policy port, which outlives the daemon. A variant runs
-// there. It discards multicast, of which the TAP has a copy, and redirects to the TAP what it cannot encapsulate.
+// there. It discards multicast, of which the TAP has a copy, and redirects to the TAP what it cannot encapsulate. It also fills the
+// flow cache (flows.go).
 
 import (
 	"github.com/cilium/ebpf"
@@ -58,6 +59,9 @@ func (t *Tables) leaveProgram(o Outlet) *program {
 		p.checkSender("slow")
 	})
 	p.admitOutgoing("slow")
+	if o.TAP != 0 {
+		p.remember()
+	}
 	p.encapsulate(o.VNI, "slow")
 	if o.Relay == 0 {
 		p.load(asm.R1, heldReg, peerDevice)

@@ -10,9 +10,9 @@ package tables
 //	to = stations[vni, dst_mac];
 //	if (!to || to->peer == LOCAL || !networks[vni] || stations[vni, src_mac].port != skb->ifindex)
 //		return NEXT;
-//	if (stations[vni, src_mac].filtered)                 // the bridge applies network policy
+//	if (!parse(skb) || (stations[vni, src_mac].filtered && !bypasses(skb)))   // network policy; see flows.go
 //		return NEXT;
-//	if (!parse(skb) || !admit_outgoing(skb) || !encapsulate(skb, peers[to->peer]))
+//	if (!admit_outgoing(skb) || !encapsulate(skb, peers[to->peer]))
 //		return NEXT;
 //	return redirect_peer(transit_veth);                  // to overlayd_uplink
 //	answer:
@@ -48,8 +48,13 @@ func (t *Tables) portProgram(o Outlet) *program {
 	p.findNetwork("next")
 	p.checkPort("next")
 	p.load(asm.R1, asm.R0, stationFlags)
-	p.Add(asm.JSet.Imm(asm.R1, filtered, "next"))
+	p.put(savedAt, asm.R1)
 	p.parse(header.EthernetLen, "next")
+	p.Block(func(end string) {
+		p.get(asm.R1, savedAt)
+		p.Add(asm.And.Imm(asm.R1, filtered), asm.JEq.Imm(asm.R1, 0, end))
+		p.checkFlow(true, "next")
+	})
 	p.hashFlow()
 	p.findGate(t.leaveGates.m, "next")
 	p.admitOutgoing("next")

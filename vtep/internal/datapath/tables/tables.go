@@ -64,6 +64,7 @@ type Tables struct {
 	state                     shared[state]
 	leaveGates, arriveGates   gates
 	anchors                   *ebpf.Map // VNI -> device
+	flows                     *ebpf.Map // flowKey -> flow; only the programs write it
 	networkCounts, peerCounts *ebpf.Map // VNI, station.Peer -> counts
 
 	mu        sync.Mutex // guards what follows, and the entries of each Network
@@ -107,6 +108,7 @@ func (t *Tables) open() (err error) {
 	t.leases.entries = newPart[leaseKey, uint32](k, "overlayd_leases", maxLeases)
 	t.underlay.open(k)
 	t.anchors = k.make(anchorsName, ebpf.DevMapHash, 4, 4, maxNetworks, 0)
+	t.flows = k.make("overlayd_flows", ebpf.LRUHash, unsafe.Sizeof(flowKey{}), unsafe.Sizeof(flow{}), maxFlows, 0)
 	t.networkCounts = k.make("overlayd_ncount", ebpf.PerCPUHash, 4, unsafe.Sizeof(counts{}), maxNetworks, unix.BPF_F_NO_PREALLOC)
 	t.peerCounts = k.make("overlayd_pcount", ebpf.PerCPUHash, 4, unsafe.Sizeof(counts{}), maxPeers, unix.BPF_F_NO_PREALLOC)
 	if t.maps = k.all; k.err != nil {
