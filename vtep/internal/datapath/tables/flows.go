@@ -9,7 +9,9 @@ package tables
 //			return;
 //		if (syn)
 //			flows[key] = {now, HANDSHAKE};
-//		else if (!flows[key] || age(flows[key]) >= REFRESH)
+//		else if (!flows[key] || age(flows[key]) >= 2 * REFRESH)
+//			flows[key] = {now, WOKEN};
+//		else if (age(flows[key]) >= REFRESH)
 //			flows[key] = {now, JOINED};
 //
 //	bypasses(skb):
@@ -18,11 +20,13 @@ package tables
 //			return false;
 //		if (flow->state == HANDSHAKE)
 //			return flow->state = OPEN, false;
+//		if (!fin && flow->state == WOKEN)
+//			return flow->state = JOINED, false;          // conntrack takes unanswered keepalives for a dead peer
 //		if (!fin)
 //			return true;
 //		if (flow->state == OPEN)
 //			return flow->state = CLOSING, true;          // conntrack learns of the end from the second FIN
-//		if (flow->state == JOINED)
+//		if (flow->state != CLOSING)
 //			delete(flows[key]);                          // this may be the first FIN, so conntrack has to see its ACK
 //		return false;
 
@@ -58,6 +62,7 @@ const (
 	flowOpen
 	flowClosing
 	flowJoined // the entry is younger than the connection
+	flowWoken  // the same, and one segment has followed a silence
 )
 
 const (
@@ -115,6 +120,8 @@ func (p *program) remember() {
 		p.set(keyAt+flowState, flowHandshake)
 		p.Block(func(write string) {
 			p.ifTCPFlag(header.TCPSyn, write)
+			p.set(keyAt+flowState, flowWoken)
+			p.findFlow(2*refreshTicks, write)
 			p.set(keyAt+flowState, flowJoined)
 			p.findFlow(refreshTicks, write)
 			p.Jump(end)
@@ -144,10 +151,11 @@ func (p *program) checkFlow(outgoing bool, bridge string) {
 		advance(flowHandshake, flowOpen, bridge)
 		p.Block(func(fin string) {
 			p.ifTCPFlag(header.TCPFin, fin)
+			advance(flowWoken, flowJoined, bridge)
 			p.Jump(end)
 		})
 		advance(flowOpen, flowClosing, end)
-		p.Add(asm.JNE.Imm(asm.R2, flowJoined, bridge))
+		p.Add(asm.JEq.Imm(asm.R2, flowClosing, bridge))
 		p.Address(asm.R2, flowKeyAt)
 		p.Add(asm.LoadMapPtr(asm.R1, p.t.flows.FD()), asm.FnMapDeleteElem.Call())
 		p.Jump(bridge)

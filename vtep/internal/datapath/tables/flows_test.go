@@ -83,10 +83,11 @@ func TestFlowChecks(t *testing.T) {
 		"a reset":                         client + "<R! >R!",
 		"a port that is used again":       client + "<FA >FA! <A " + client + "<FA >FA!",
 		"a SYN for an open connection":    server + "<S! >Sx",
-		"a long connection":               client + "wait <A >A! >A <A wait wait <A! >A! <A",
+		"a long connection":               client + "wait <A >A! >A <A wait wait <A! >A! <A! <A",
+		"keepalives":                      server + "wait wait >A! <A! wait wait >A! <A! wait wait <A! >A!",
 		"a refresh that is denied":        client + "wait >Ax wait <A!",
 		"an end after a refresh":          client + "wait >A! >FA! <A! <FA!",
-		"a connection before its entry":   "<A! >A! >A <A <FA! >A!",
+		"a connection before its entry":   "<A! >A! >A! >A <A <FA! >A! >FA! <A!",
 		"a retransmitted second FIN":      server + ">FA <FA! <FA! >A",
 		"data that ends the handshake":    "<S! >SA! >A! <A",
 		"an outgoing segment of a flow":   client + "<FA accept >FA! <A",
@@ -135,7 +136,8 @@ func TestFlowKeyChecks(t *testing.T) {
 	}{{tcp4, udp4, fragment4, opts{Dst: frametest.IP4(3)}}, {tcp6, udp6, fragment6, opts{Dst: frametest.IP6(3)}}} {
 		own := segment(i == 1, true, 2000, header.TCPAck)
 		with := func(edit func(*opts)) []byte { o := own; edit(&o); return f.tcp(o) }
-		if s.accept(f.tcp(own)); !s.sends(f.tcp(own)) {
+		s.accept(f.tcp(own))
+		if s.sends(f.tcp(own)); !s.sends(f.tcp(own)) {
 			t.Fatal("the connection's own segment passes the bridge")
 		}
 		stationAt(0, stranger)(s.scene)
