@@ -171,3 +171,33 @@ func TestDismissedUnheard(t *testing.T) {
 		a.voters(a, b)
 	})
 }
+
+// A leader is slow to hand over after its own demotion. The other managers cut it off only if they have a quorum without it.
+func TestDemotedLeader(t *testing.T) {
+	for managers, needed := range map[int]bool{2: true, 3: false} {
+		virtual(t, func(t *testing.T, s *site) {
+			all := []*host{s.host()}
+			tokens := all[0].init("a")
+			for i := 1; i < managers; i++ {
+				all = append(all, s.host())
+				all[i].join(string('a'+rune(i)), tokens.Manager, all[0])
+			}
+			leader, m := all[0], all[1].member.Load()
+			leader.voters(all...)
+			if err := all[1].Fresh(all[1].ctx()); err != nil || !leader.leads() {
+				t.Fatalf("the first manager does not lead: %v", err)
+			}
+			// Only the follower learns of the demotion.
+			at, n := all[1].Tables().Index(), all[1].Tables().Node(leader.id())
+			n.Role, n.Index = worker, at+100
+			if err := m.sync.Apply(&statev1.Batch{ClusterId: m.self.ClusterID, Previous: at, Index: at + 100, Deltas: []*statev1.Delta{{Index: at + 100, Node: n}}}); err != nil {
+				t.Fatal(err)
+			}
+			if got := m.stillNeeded(leader.id()); got != needed || m.stillNeeded("0123456789abcdef") {
+				t.Errorf("of %d managers, the leader is needed: %v", managers, got)
+			}
+			time.Sleep(3 * recheckAfter) // of the virtual clock
+			leader.propose(network("one", 1))
+		})
+	}
+}

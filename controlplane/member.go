@@ -3,6 +3,7 @@ package controlplane
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -109,7 +110,7 @@ func (m *member) run(ctx context.Context, started chan<- error) (err error) {
 	protocols := []string{peer.ProtocolAPI, peer.ProtocolRaft}
 	listener, err := wire.Listen(wire.Config{
 		Address: netip.AddrPortFrom(listen(m.self), m.self.ControlPort), TLS: m.creds.ServerTLS(protocols...), Protocols: protocols,
-		Check: m.peers.Check, Network: m.peers.Network, Log: m.log,
+		Check: func(cs tls.ConnectionState) error { return m.peers.Check(cs, m.stillNeeded) }, Network: m.peers.Network, Log: m.log,
 	})
 	if err != nil {
 		return err

@@ -64,6 +64,29 @@ func (m *member) missing(ctx context.Context) bool {
 	return ok && !a.Member
 }
 
+// stillNeeded reports whether a former manager is a voter without which the others have no quorum. It may still be the leader, or have
+// the longest log. If they refused it, nobody could be elected to remove it.
+func (m *member) stillNeeded(id string) bool {
+	s := m.manager.Server()
+	if s == nil {
+		return false
+	}
+	tables, votes, voters, managers := m.peers.Newest(), false, 0, 0
+	for _, x := range s.Raft.Servers() {
+		if x.Voter {
+			voters, votes = voters+1, votes || x.ID == id
+			if peer.IsManager(tables.Node(x.ID)) {
+				managers++
+			}
+		}
+	}
+	if !votes || managers > voters/2 {
+		return false
+	}
+	m.roleDue.Notify() // to check its connection again
+	return true
+}
+
 // awaitDismissal waits until this former manager is removed from the Raft configuration. If it stopped earlier, the
 // others might lack the quorum to remove it.
 func (m *member) awaitDismissal(ctx context.Context) {

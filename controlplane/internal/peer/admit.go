@@ -20,8 +20,9 @@ const AnyRole = statev1.Role_ROLE_UNSPECIFIED
 // errOverdue is returned to other nodes, which match its text. Do not reword it.
 var errOverdue = errors.New("the certificate of this node is not valid now: it has to be renewed first, which the node does by itself")
 
-// Check decides whether to accept a connection. One without a certificate is accepted, so that the node can join.
-func (c *Client) Check(cs tls.ConnectionState) error {
+// Check decides whether to accept a connection. One without a certificate is accepted, so that the node can join. needed reports
+// whether Raft has no quorum without a former manager.
+func (c *Client) Check(cs tls.ConnectionState, needed func(id string) bool) error {
 	if len(cs.PeerCertificates) == 0 {
 		if cs.NegotiatedProtocol != ProtocolAPI {
 			return errors.New("it has no certificate of the cluster")
@@ -36,7 +37,10 @@ func (c *Client) Check(cs tls.ConnectionState) error {
 		return errors.New("its certificate is from the cluster's former authority")
 	}
 	if cs.NegotiatedProtocol == ProtocolRaft {
-		return c.Admit(caller, statev1.Role_ROLE_MANAGER)
+		if err := c.Admit(caller, statev1.Role_ROLE_MANAGER); err != nil && !needed(caller.NodeID) {
+			return err
+		}
+		return nil
 	}
 	return c.Admit(caller, AnyRole)
 }
