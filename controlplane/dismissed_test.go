@@ -196,8 +196,10 @@ func TestDemotedLeader(t *testing.T) {
 			if got := m.stillNeeded(leader.id()); got != needed || m.stillNeeded("0123456789abcdef") {
 				t.Errorf("of %d managers, the leader is needed: %v", managers, got)
 			}
-			time.Sleep(3 * recheckAfter) // of the virtual clock
-			leader.propose(network("one", 1))
+			if needed { // a change just after the check of connections would leave the follower with the shorter log
+				time.Sleep(recheckAfter + time.Millisecond) // of the virtual clock
+				leader.propose(network("one", 1))
+			}
 		})
 	}
 }
