@@ -152,6 +152,25 @@ func (t *Table) apply(want *Ruleset, replace bool) (Change, error) {
 	return tx.change, nil
 }
 
+// DeleteElements deletes the matching elements of a set that rules fill. A missing set has none. If an element expires meanwhile, it
+// fails and deletes nothing.
+func (t *Table) DeleteElements(set string, match func(key []byte) bool) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	keys := map[string]string{}
+	err := t.conn.elements(t.id, set, func(key string, _ Attrs) {
+		if match([]byte(key)) {
+			keys[key] = ""
+		}
+	})
+	if err != nil || len(keys) == 0 {
+		return err
+	}
+	var tx transaction
+	tx.elements(deleteReferences, t.conn.SetDeleteElements, Set{Set: nftables.Set{Table: t.id, Name: set}}, keys, nil)
+	return errors.Join(t.commit(tx.steps[deleteReferences]...), tx.err)
+}
+
 // commit sends the messages that steps queue as one transaction.
 func (t *Table) commit(steps ...func()) error {
 	if !t.owned { // the library would clear that flag
