@@ -22,7 +22,7 @@ func BenchmarkPolicy(b *testing.B) {
 		ends [2]*link.Namespace
 		to   netip.Addr
 	}
-	add := func(network, name string) (p pair) {
+	add := func(network, name string, hosts ...*measured) (p pair) {
 		for i, d := range hosts {
 			netns := d.container()
 			res, err := d.client.AddEndpoint(b.Context(), &overlaydv1.AddEndpointRequest{Network: network, Netns: netns, Name: fmt.Sprint(name, i)})
@@ -34,8 +34,11 @@ func BenchmarkPolicy(b *testing.B) {
 		}
 		return p
 	}
-	for _, encrypted := range []bool{false, true} {
-		kind := map[bool]string{false: "plain", true: "encrypted"}[encrypted]
+	for _, kind := range []string{"plain", "encrypted", "one-host"} {
+		encrypted, server := kind == "encrypted", hosts[1]
+		if kind == "one-host" {
+			server = hosts[0]
+		}
 		open, policed := kind+"-open", kind+"-policed"
 		for _, name := range []string{open, policed} {
 			_, err := hosts[0].client.CreateNetwork(b.Context(), &overlaydv1.CreateNetworkRequest{Name: name, Encrypted: encrypted})
@@ -48,9 +51,9 @@ policies:
   - {name: both1, select: both1, ingress: [{from: [both0], ports: [1024-65535]}], egress: []}`)})
 		linktest.Must(b, err)
 		// A policy selects neither end, the server's ingress, or both directions of both ends.
-		names, pairs := []string{"beside", "server", "both"}, []pair{add(open, "open")}
+		names, pairs := []string{"beside", "server", "both"}, []pair{add(open, "open", hosts[0], server)}
 		for _, name := range names {
-			pairs = append(pairs, add(policed, name))
+			pairs = append(pairs, add(policed, name, hosts[0], server))
 		}
 		rates := func(p pair, duration time.Duration) ([2]float64, error) {
 			stream, err := load.TCP(b.Context(), load.TCPConfig{From: p.ends[0], To: p.ends[1], Address: p.to, Duration: duration})
