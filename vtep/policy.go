@@ -11,7 +11,7 @@ import (
 // setPolicy passes the policy of a spec to the sandbox. Call it after detaching and before attaching, so that no container is
 // without its rules.
 func (n *network) setPolicy(spec *NetworkSpec) {
-	p := sandbox.Policy{Filter: spec.Policy, Released: spec.Released}
+	p := sandbox.Policy{Filter: spec.Policy, Subnets: n.cfg.Subnets, Released: spec.Released}
 	if p.Filter != nil {
 		p.MACs = make(map[string][]addr.MAC, len(spec.Attachments))
 		for _, i := range n.sandbox.All() { // for those in spec.Keep

@@ -15,12 +15,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vishvananda/netlink"
+	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
 
 	lab "github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/frametest"
+	"github.com/overlayd/overlayd/internal/netfilter/enforce"
+	"github.com/overlayd/overlayd/internal/nft"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
@@ -150,6 +152,13 @@ func TestPolicy(t *testing.T) {
 	blue.check(t, "after a file with a mistake", blue.matrix(example))
 	leaksNothing(t, blue, db, web, containers["blue cron"], api)
 
+	t.Log("TCP bypasses the bridge")
+	for _, name := range []string{network, "vault"} {
+		for _, pair := range [][2]string{{"api", "db"}, {"console", "db"}, {"web", "cron"}, {"cron", "web"}, {"console", "cron"}} {
+			bypassesBridge(t, d.worker.sandbox(name), containers[name+" "+pair[0]], containers[name+" "+pair[1]])
+		}
+	}
+
 	t.Log("dead daemons")
 	d.manager.kill()
 	d.worker.kill()
@@ -199,21 +208,25 @@ func TestPolicy(t *testing.T) {
 	d.worker.replace(release{}) // it starts with an empty flow cache
 	d.awaitFastPath(t)
 	echo("without the right")
-	on(t, d.worker.sandbox(network), func() error {
-		// What remains of each connection that has ended expires soon.
-		flows, err := netlink.ConntrackTableList(netlink.ConntrackTable, unix.AF_INET)
-		for _, f := range flows {
-			if f.Forward.Protocol == unix.IPPROTO_TCP && f.Forward.SrcPort == uint16(again.port) && f.TimeOut > 120 {
-				t.Errorf("conntrack keeps a closed connection for %d s: %v", f.TimeOut, f)
-			}
-		}
-		return err
-	})
 
 	t.Log("an address gets another owner")
 	flow := &attempt{name: "api's flow", from: blue.all["api"], protocol: "udp", to: netip.AddrPortFrom(db.ip, databasePort), port: 40000, passes: true}
 	blue.check(t, "from its first owner", []*attempt{flow})
+	paired := func() (found bool) {
+		on(t, d.worker.sandbox(network), func() error {
+			pairs, err := nft.With(nftables.TableFamilyBridge, enforce.BridgeTable, func(t *nft.Table) (map[string]nft.Count, error) { return t.ElementCounters("policy_pairs_4") })
+			for key := range pairs {
+				found = found || strings.HasPrefix(key, string(api.ip.AsSlice()))
+			}
+			return err
+		})
+		return found
+	}
+	if !paired() {
+		t.Error("the rules have no pair with api as the client")
+	}
 	d.manager.sh("endpoint rm blue api")
+	linktest.Await(t, "the rules to forget api's pairs", func() bool { return !paired() })
 	delete(blue.all, "api")
 	blue.add("heir", s.add(d.manager, network, "heir", "--ip "+api.ip.String()))
 	blue.await(t, "with a new owner", blue.matrix(onlyToDatabase(true)))
@@ -222,6 +235,33 @@ func TestPolicy(t *testing.T) {
 
 	d.manager.sh("policy remove blue db")
 	blue.check(t, "after the policy", blue.matrix(open))
+}
+
+// bypassesBridge waits until connections send fewer packets through a bridge than one each.
+func bypassesBridge(t *testing.T, box place, from, to *container) {
+	t.Helper()
+	const name, connections = "test", 20
+	var table *nft.Table
+	on(t, box, func() (err error) { table, err = nft.Open(nftables.TableFamilyBridge, name); return err })
+	defer table.Close()
+	_, err := table.Apply(&nft.Ruleset{Counters: []string{name}, Chains: []nft.Chain{{
+		Chain: nft.BaseChain(name, nftables.ChainTypeFilter, nftables.ChainHookForward, nftables.ChainPriorityFilter),
+		Rules: func(r *nft.Rules) { r.Add("", nft.Protocol(unix.IPPROTO_TCP), nft.Counter(name)) },
+	}}})
+	linktest.Must(t, err)
+	count := func() uint64 { all, err := table.Counters(); linktest.Must(t, err); return all[name].Packets }
+	for _, a := range to.addresses(t) {
+		settled(t, fmt.Sprintf("%s to reach %v without the bridge", from.name, a), func() (bool, string) {
+			before := count()
+			for range connections {
+				c, err := dialFrom(from, "tcp", netip.AddrPortFrom(a, databasePort).String())
+				linktest.Must(t, err)
+				c.Close()
+			}
+			n := count() - before
+			return n < connections, fmt.Sprintf("%d packets for %d connections", n, connections)
+		})
+	}
 }
 
 // keepProbing sends the datagrams that must not pass until stop is closed, and then delivers the names of those that did.

@@ -132,7 +132,7 @@ func echoing(t *testing.T, from, to *container) func(after string) {
 	t.Cleanup(func() { client.Close(); server.Close() })
 	return func(after string) {
 		t.Helper()
-		for _, ends := range [][2]net.Conn{{client, server}, {server, client}} {
+		for _, ends := range [][2]net.Conn{{server, client}, {client, server}} { // a firewall that has lost its state stops the server
 			linktest.Must(t, ends[0].SetDeadline(time.Now().Add(linktest.Patience)), ends[1].SetDeadline(time.Now().Add(linktest.Patience)))
 			_, err := ends[0].Write([]byte{1})
 			if err == nil {

@@ -6,6 +6,8 @@ import (
 	"flag"
 	"net/netip"
 	"os"
+	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/google/nftables"
@@ -16,6 +18,9 @@ import (
 )
 
 var rewrite = flag.Bool("update", false, "rewrite the files in testdata")
+
+// quoting matches the rules that look up the header in an ICMP error. nft lists them, but has no types to parse them with.
+var quoting = regexp.MustCompile(`.*@th,.* @policy_pairs_.*\n`)
 
 // example lets api and a block reach two ports of db, and audits the egress of db.
 func example() *policy.Filter {
@@ -42,7 +47,10 @@ func example() *policy.Filter {
 // TestGoldenRules also shows that nft can load a saved ruleset again. It compares after that, so the version of nft does not matter.
 func TestGoldenRules(t *testing.T) {
 	linktest.Need(t, "nft")
-	bridge := Bridge{Port: func(id string) string { return "v" + id }, MACs: [][6]byte{{2, 0, 0, 0, 0, 2}}}
+	bridge := Bridge{
+		Port: func(id string) string { return "v" + id }, MACs: [][6]byte{{2, 0, 0, 0, 0, 2}},
+		Subnets: []netip.Prefix{netip.MustParsePrefix("10.42.0.0/24"), netip.MustParsePrefix("fd00:42::/64")},
+	}
 	for name, tables := range map[string]map[nftables.TableFamily]*nft.Ruleset{
 		"routed":   {nftables.TableFamilyINet: Routed(example())},
 		"bridged":  {nftables.TableFamilyBridge: Bridged(example(), bridge)},
@@ -64,8 +72,12 @@ func TestGoldenRules(t *testing.T) {
 			want, err := os.ReadFile(file)
 			linktest.Must(t, err)
 			reload := func(text string) string {
+				var kept []string
+				if name == "bridged" { // nobody saves the rules of a bridge namespace
+					kept, text = quoting.FindAllString(text, -1), quoting.ReplaceAllString(text, "")
+				}
 				linktest.NFT(t, "flush ruleset\n"+text)
-				return linktest.NFT(t, "list ruleset")
+				return linktest.NFT(t, "list ruleset") + strings.Join(kept, "")
 			}
 			if reload(got) != reload(string(want)) {
 				t.Errorf("the rules differ from %s:\n%s", file, got)

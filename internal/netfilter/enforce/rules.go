@@ -229,6 +229,9 @@ func (b *builder) refuse(kind record) string {
 		for _, f := range []family{ipv4, ipv6} {
 			kind.addRules(r, f, b.is(f))
 		}
+		if kind.audit && b.bridged {
+			r.Add("the fast path must not repeat this verdict", marked(MarkOpens), setMark(0))
+		}
 		if kind.audit {
 			r.Add("network policy is in audit mode", accept)
 		} else {

@@ -14,6 +14,7 @@
 //	overlayd_uplink  transit veth on the host, ingress          tables/uplink.go  sends to the uplink
 //	overlayd_arrive  uplink, ingress                            tables/arrive.go  decapsulates; steer/arrive.go chooses the socket
 //	overlayd_down    transit veth, bridge namespace, ingress    tables/down.go    sends to a container or the TAP
+//	overlayd_flow    a port with a network policy, egress       tables/flows.go   notes what the bridge's rules have accepted
 //	overlayd_lookup  sk_lookup of the host                      steer/lookup.go   chooses the socket for GRO
 //
 // The packages, each with a doc.go:

@@ -35,7 +35,8 @@ var errNoConntrack = errors.New("the kernel cannot track connections on a bridge
 type Policy struct {
 	Filter   *policy.Filter        // nil: no interface is isolated; the IDs of its subjects are those of interfaces
 	MACs     map[string][]addr.MAC // of the interfaces, by ID
-	Released []netip.Addr          // see policy.Released
+	Subnets  []netip.Prefix
+	Released []netip.Addr // see policy.Released
 }
 
 // Filter keeps the rules of network policy in a sandbox. Its writing methods need Sandbox.work held.
@@ -216,7 +217,7 @@ func (f *Filter) write() (written bool, err error) {
 			}
 		}()
 	}
-	br := enforce.Bridge{Port: link.HostEnd, Conntrack: f.tracking == nil}
+	br := enforce.Bridge{Port: link.HostEnd, Subnets: f.want.Subnets, Conntrack: f.tracking == nil}
 	for _, s := range f.want.Filter.Isolated {
 		for _, mac := range f.want.MACs[s.ID] {
 			br.MACs = append(br.MACs, mac)
@@ -232,6 +233,9 @@ func (f *Filter) write() (written bool, err error) {
 		_ = f.track() // before the rules, which would drop replies; reconcile reports the error
 	}
 	change, err := f.rules.Apply(enforce.Bridged(f.want.Filter, br))
+	if change != nft.Unchanged {
+		f.box.cfg.Revoked()
+	}
 	return change == nft.Written, err
 }
 
@@ -259,7 +263,7 @@ func (f *Filter) track() error {
 	return errors.Join(err, callNetfilter(true))
 }
 
-// forget deletes the conntrack entries of released addresses.
+// forget deletes the conntrack entries and the pairs of released addresses.
 func (f *Filter) forget() error {
 	if len(f.want.Released) == 0 {
 		return nil
@@ -269,7 +273,8 @@ func (f *Filter) forget() error {
 		released[a] = true
 	}
 	_, err := ctflow.Delete(func(x ctflow.Flow) bool { return released[x.Original.Src.Addr()] || released[x.Original.Dst.Addr()] })
-	if err == nil {
+	err = errors.Join(err, enforce.ForgetPairs(f.rules, released))
+	if f.box.cfg.Revoked(); err == nil {
 		f.want.Released = nil
 	}
 	return err
@@ -281,6 +286,7 @@ func (f *Filter) remove() error {
 	if f.close(); nft.Unsupported(err) || err == nil && len(chains) == 0 {
 		return nil
 	}
+	defer f.box.cfg.Revoked()
 	err = errors.Join(err, f.Divert(0), f.closePolicyPort(), nft.Delete(nftables.TableFamilyBridge, enforce.BridgeTable), nft.Delete(nftables.TableFamilyINet, enforce.BridgeTable), callNetfilter(false))
 	if _, failed := ctflow.Delete(func(ctflow.Flow) bool { return true }); !errors.Is(failed, unix.EINVAL) { // addresses get other owners until the next policy
 		err = errors.Join(err, failed)

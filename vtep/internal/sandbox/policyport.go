@@ -147,10 +147,7 @@ func callNetfilter(on bool) error {
 
 // setConntrackSysctls keeps conntrack from ending flows that would last without it. The timeouts are those of service addresses.
 func setConntrackSysctls() error {
-	for name, value := range map[string]string{
-		"tcp_be_liberal": "1", "tcp_timeout_close_wait": "3600", "udp_timeout_stream": "300",
-		"tcp_timeout_unacknowledged": "432000", // as for an established connection, because the acknowledgement may have bypassed the bridge
-	} {
+	for name, value := range map[string]string{"tcp_be_liberal": "1", "tcp_timeout_close_wait": "3600", "udp_timeout_stream": "300"} {
 		if err := os.WriteFile("/proc/sys/net/netfilter/nf_conntrack_"+name, []byte(value), 0); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return fmt.Errorf("setting a sysctl of conntrack: %w", err)
 		}

@@ -59,6 +59,8 @@ type Config struct {
 	// Changed is called for each interface that was attached, checked or detached. gone means that the fast path must
 	// stop using its port as before.
 	Changed func(id string, gone bool)
+	// Revoked is called after network policy may have withdrawn a verdict that the fast path has cached.
+	Revoked func()
 }
 
 // Sandbox is the namespace of one network. A nil *Sandbox has no interfaces.

@@ -44,10 +44,10 @@ var unobservable = []string{
 	`findGate: .*, never$`,
 	// The jump only saves writing the same value again.
 	`noteSeen: .*, never$`,
-	// A local station has no entry as a peer, a remote one has no port, and a multicast address is no station.
-	`^(leave|port)Program > findPeer: asm.JEq.Imm\(asm.R1, local,.*, never$`,
+	// A remote station has no port, and neither a multicast nor the zero address is a station.
 	`^checkPort > checkSender: asm.JNE.Imm\(asm.R1, local,.*, never$`,
-	`^checkAsker > checkUnicast: asm.JSet.*, never$`,
+	`^(checkAsker|shortcut) > checkUnicast: asm.JSet.*, never$`,
+	`^shortcut > checkUnicast: asm.JEq.Imm\(asm.R1, 0, fail\) from .*, never$`,
 	// The kernel assigns no UDP socket in a lookup for TCP, and the addresses of the other family read as zeros.
 	`^loadLookup: asm.JNE.Imm\(asm.R1, f\[1\], "kernel"\) #[12], never$`,
 	// These probe the kernel, so one kernel shows only one of their results.

@@ -39,6 +39,7 @@ type TAP struct {
 type Network struct {
 	Tables *tables.Network // nil: the network has no fast path
 
+	entries *tables.Network // the same, but an encrypted network has some for the shortcut
 	set     *Set
 	name    string
 	vni     addr.VNI
@@ -50,14 +51,18 @@ type Network struct {
 	mu         sync.Mutex // held while programs are attached
 	tap        TAP
 	program    *ebpf.Program // for the ports; nil unless the programs of a sandbox are attached
+	flow       *ebpf.Program // for the ports with a policy; nil until one needs it
 	retry      loop.Backoff
 	outlet     tables.Outlet // for the policy port
 	policyPort int           // index of the policy port that has a program for outlet; 0 = none
 }
 
-// NewNetwork returns a Network without attachments. t is nil if it has no fast path.
+// NewNetwork returns a Network without attachments. t is nil if the fast path is off.
 func (s *Set) NewNetwork(name string, vni addr.VNI, t *tables.Network) *Network {
-	n := &Network{Tables: t, set: s, name: name, vni: vni, retry: retry}
+	n := &Network{entries: t, set: s, name: name, vni: vni, retry: retry}
+	if !t.Encrypted() {
+		n.Tables = t
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.opening[n] = true
@@ -82,6 +87,9 @@ func (n *Network) SetTAP(tap TAP, later bool) {
 		if tap.Sandbox != nil && tap.Sandbox.Adopted {
 			s.cfg.Health.Set(cannotRemove, n.name, tap.Sandbox.CloseRelay(), "network", n.name)
 		}
+		if n.entries != nil && tap.Sandbox != nil {
+			n.setEncrypted(tap)
+		}
 		return
 	}
 	s.mu.Lock()
@@ -101,6 +109,24 @@ func (n *Network) SetTAP(tap TAP, later bool) {
 	}
 }
 
+// setEncrypted lets the first port with a policy attach the shortcut to this TAP.
+func (n *Network) setEncrypted(tap TAP) {
+	n.mu.Lock()
+	_ = n.closePrograms() // the ports keep theirs until they get the new ones
+	n.tap = tap
+	n.mu.Unlock()
+	n.set.mu.Lock()
+	n.set.encrypted[n] = true
+	n.set.mu.Unlock()
+	n.checkAllPorts()
+}
+
+func (n *Network) closePrograms() error {
+	err := errors.Join(n.program.Close(), n.flow.Close())
+	n.program, n.flow = nil, nil
+	return err
+}
+
 // Due reports whether it is time to try a failed attachment again.
 func (n *Network) Due(now time.Time) bool {
 	n.mu.Lock()
@@ -117,7 +143,7 @@ func (n *Network) Repair(now time.Time) (replaced bool) {
 		n.attempt(now)
 		return false
 	}
-	return n.program != nil && !link.Connects(int(n.outside.Load())) && n.attempt(now)
+	return n.Tables != nil && n.program != nil && !link.Connects(int(n.outside.Load())) && n.attempt(now)
 }
 
 func (n *Network) attempt(now time.Time) (ok bool) {
@@ -136,7 +162,7 @@ func (n *Network) attempt(now time.Time) (ok bool) {
 
 // attach fills the maps first, so a program that replaces one of an earlier process forwards at once.
 func (n *Network) attach() error {
-	t, box, options := n.set.cfg.Tables, n.tap.Sandbox, bpf.Options{Classic: n.set.cfg.Classic}
+	t, box := n.set.cfg.Tables, n.tap.Sandbox
 	relay, in := new(link.Relay), func(f func() error) error { return f() }
 	if box != nil {
 		var err error
@@ -158,7 +184,7 @@ func (n *Network) attach() error {
 			return err
 		}
 		if tap = l.Attrs().Index; box != nil {
-			err = bpf.Hook{Device: relay.Inside}.Attach(t.Down, options)
+			err = n.set.attach(bpf.Hook{Device: relay.Inside}, t.Down)
 		}
 		if err == nil && !persistent {
 			err = n.Tables.Anchor(tap)
@@ -177,7 +203,7 @@ func (n *Network) attach() error {
 		n.evict(relay.Name, false)
 	}
 	if err == nil && box != nil {
-		err = bpf.Hook{Device: relay.Outside}.Attach(t.Uplink, options)
+		err = n.set.attach(bpf.Hook{Device: relay.Outside}, t.Uplink)
 	}
 	if err == nil {
 		err = in(func() error { return n.attachTAP(tap, leave) })
@@ -192,9 +218,7 @@ func (n *Network) attach() error {
 		n.outlet.TAP = tap
 		_, index := box.Filter.Isolates("")
 		err = in(func() error { return n.attachPolicyPort(index) }) // its former program may lead to another TAP
-		for _, i := range box.All() {
-			n.PortChanged(i.ID, false)
-		}
+		n.checkAllPorts()
 	}
 	return err
 }
@@ -238,8 +262,7 @@ func (n *Network) evict(device string, egress bool) {
 // detach returns all traffic to the workers. Without entries and without the transit veth, the port programs pass every
 // packet.
 func (n *Network) detach() error {
-	err := errors.Join(n.Tables.Disable(), n.program.Close())
-	n.program = nil
+	err := errors.Join(n.Tables.Disable(), n.closePrograms())
 	if n.outside.Store(0); n.tap.Sandbox != nil {
 		box := n.tap.Sandbox
 		if err = errors.Join(err, box.CloseRelay()); n.policyPort != 0 {
@@ -262,9 +285,17 @@ const (
 func (n *Network) Close(why Ending) error {
 	s := n.set
 	s.mu.Lock()
-	had := s.networks[n]
+	had, encrypted := s.networks[n], s.encrypted[n]
 	delete(s.opening, n)
+	delete(s.encrypted, n)
 	s.mu.Unlock()
+	if encrypted {
+		s.cfg.Health.Forget(n.subject())
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		n.tap = TAP{} // Set.Run may still check its ports
+		return errors.Join(n.entries.Disable(), n.closePrograms())
+	}
 	if !had {
 		return nil
 	}
@@ -286,8 +317,7 @@ func (n *Network) Close(why Ending) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.retry.Reset(); stays {
-		defer func() { n.program = nil }()
-		return n.program.Close()
+		return n.closePrograms()
 	}
 	err := n.detach()
 	if last && why == Removed {

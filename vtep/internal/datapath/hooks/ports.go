@@ -47,10 +47,10 @@ func (p *ports) next() (id string, epoch uint64, ok bool) {
 
 // PortChanged is sandbox.Config.Changed. If the endpoint's port is gone, no packet goes there any more when it returns.
 func (n *Network) PortChanged(id string, gone bool) {
-	if n.Tables == nil {
+	if n.entries == nil {
 		return
 	}
-	if gone {
+	if gone && n.Tables != nil {
 		n.evict(relayPrefix+n.vni.String(), false)
 	}
 	p := &n.ports
@@ -58,13 +58,22 @@ func (n *Network) PortChanged(id string, gone bool) {
 	defer p.mu.Unlock()
 	if gone {
 		p.epoch++
-		n.Tables.SetPort(id, nil)
+		n.entries.SetPort(id, nil)
 	}
 	if p.ids == nil {
 		p.ids = map[string]bool{}
 	}
 	p.ids[id] = true
 	n.set.wake.Notify()
+}
+
+// ForgetFlows is sandbox.Config.Revoked.
+func (n *Network) ForgetFlows() { n.set.cfg.Tables.ForgetFlows() }
+
+func (n *Network) checkAllPorts() {
+	for _, i := range n.tap.Sandbox.All() {
+		n.PortChanged(i.ID, false)
+	}
 }
 
 func (n *Network) attachPorts(ctx context.Context) {
@@ -77,50 +86,41 @@ func (n *Network) attachNextPort() (more bool) {
 	defer n.mu.Unlock()
 	id, epoch, ok := n.ports.next()
 	i := n.tap.Sandbox.Get(id)
-	if !ok || i == nil || n.program == nil { // attach checks all ports
+	if !ok || i == nil {
 		return ok
 	}
+	isolated, policyPort := n.tap.Sandbox.Filter.Isolates(id)
+	if n.program == nil && (n.Tables != nil || !isolated) { // attach checks all ports, and so does attachShortcut
+		return true
+	}
 	err := n.tap.Sandbox.Do(func() error {
+		if n.program == nil {
+			return n.attachShortcut()
+		}
 		l, err := netlink.LinkByName(link.HostEnd(id))
 		if err != nil {
 			return err
 		}
 		port := &tables.Port{Device: l.Attrs().Index, MACs: slices.Concat([]addr.MAC{i.MAC}, i.Permit.MACs), Router: i.Router}
-		if isolated, index := n.tap.Sandbox.Filter.Isolates(id); isolated {
-			if err := n.attachPolicyPort(index); err != nil || index == 0 {
-				n.Tables.SetPort(id, nil) // its packets pass the bridge and the TAP
+		if isolated {
+			if err := n.attachPolicyPort(policyPort); err != nil || policyPort == 0 && n.Tables != nil {
+				n.entries.SetPort(id, nil) // its packets pass the bridge and the TAP
 				return err
 			}
-			port.PolicyPort = index
+			port.Filtered, port.PolicyPort = true, policyPort
 		}
 		n.setPort(id, epoch, port)
-		return bpf.Hook{Device: l.Attrs().Index}.Attach(n.program, bpf.Options{Classic: n.set.cfg.Classic})
+		if err := n.set.attach(bpf.Hook{Device: port.Device}, n.program); err != nil || !isolated {
+			return err
+		}
+		return n.attachFlow(port.Device)
 	})
 	if _, absent := errors.AsType[netlink.LinkNotFoundError](err); absent || errors.Is(err, unix.ENODEV) {
-		n.Tables.SetPort(id, nil)
+		n.entries.SetPort(id, nil)
 		err = nil // the sandbox reports a missing interface
 	}
 	n.set.cfg.Health.Set(portFailed, n.subject(), err, "network", n.name, "endpoint", id)
 	return true
-}
-
-// attachPolicyPort gives the policy port its program. n.mu is held, and the thread is in the sandbox.
-func (n *Network) attachPolicyPort(device int) error {
-	if device == 0 || device == n.policyPort {
-		return nil
-	}
-	program, err := n.set.cfg.Tables.LoadLeave(n.outlet)
-	if err != nil {
-		return err
-	}
-	defer program.Close()
-	if err := (bpf.Hook{Device: device, Egress: true}).Attach(program, bpf.Options{Classic: n.set.cfg.Classic}); err != nil {
-		return err
-	}
-	if err = n.tap.Sandbox.Filter.Divert(device); err == nil {
-		n.policyPort = device
-	}
-	return err
 }
 
 // setPort writes a port's entries. If any port was removed since epoch, it schedules another check instead.
@@ -129,7 +129,7 @@ func (n *Network) setPort(id string, epoch uint64, port *tables.Port) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.epoch == epoch {
-		n.Tables.SetPort(id, port)
+		n.entries.SetPort(id, port)
 	} else {
 		p.ids[id] = true
 	}

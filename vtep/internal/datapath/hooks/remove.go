@@ -67,7 +67,11 @@ func clearSandbox(vni addr.VNI, host uint64) error {
 			return fmt.Errorf("listing the devices of %s: %w", box.Name(), err)
 		}
 		for _, d := range devices {
-			err = errors.Join(err, bpf.Hook{Device: d.Index}.Remove(func(a bpf.Attached) bool { return strings.HasPrefix(a.Name, "overlayd_") }))
+			err = errors.Join(err,
+				bpf.Hook{Device: d.Index}.Remove(func(a bpf.Attached) bool { // an encrypted network may be served without a transit veth
+					return strings.HasPrefix(a.Name, "overlayd_") && (a.Name != tables.PortName || tables.Headless(a.ID))
+				}),
+				bpf.Hook{Device: d.Index, Egress: true}.Remove(func(a bpf.Attached) bool { return a.Name == tables.FlowName && tables.Headless(a.ID) }))
 		}
 		return err
 	}), box.Close())

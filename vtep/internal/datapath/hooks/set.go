@@ -10,10 +10,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/bpf"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
 )
 
@@ -52,16 +54,17 @@ type Set struct {
 	wake     loop.Signal // of Run
 	underlay underlay
 
-	mu       sync.Mutex
-	networks map[*Network]bool // that have a TAP and a fast path
-	opening  map[*Network]bool // that have no TAP yet
-	added    time.Time         // when the last one got its TAP
-	left     bool              // Close has left a network to its programs
+	mu        sync.Mutex
+	networks  map[*Network]bool // that have a TAP and a fast path
+	encrypted map[*Network]bool // that have a TAP and may get the shortcut
+	opening   map[*Network]bool // that have no TAP yet
+	added     time.Time         // when the last one got its TAP
+	left      bool              // Close has left a network to its programs
 }
 
 // New returns a Set without attachments.
 func New(cfg Config) *Set {
-	s := &Set{cfg: cfg, opened: time.Now(), wake: loop.NewSignal(), networks: map[*Network]bool{}, opening: map[*Network]bool{}}
+	s := &Set{cfg: cfg, opened: time.Now(), wake: loop.NewSignal(), networks: map[*Network]bool{}, encrypted: map[*Network]bool{}, opening: map[*Network]bool{}}
 	s.underlay, s.closing = underlay{set: s, retry: retry}, sync.OnceValue(time.Now)
 	return s
 }
@@ -92,7 +95,10 @@ func (s *Set) Run(ctx context.Context) {
 		others.Go(func() { t.Beat(ctx, s.wake.Notify) })
 	}
 	loop.Run(ctx, s.wake, func() time.Duration {
-		for _, n := range s.all() {
+		s.mu.Lock()
+		all := slices.AppendSeq(slices.Collect(maps.Keys(s.networks)), maps.Keys(s.encrypted))
+		s.mu.Unlock()
+		for _, n := range all {
 			n.attachPorts(ctx)
 		}
 		if s.underlay.reconcile() {
@@ -112,6 +118,10 @@ func (s *Set) Close() error {
 		return nil
 	}
 	return s.underlay.close()
+}
+
+func (s *Set) attach(h bpf.Hook, p *ebpf.Program) error {
+	return h.Attach(p, bpf.Options{Classic: s.cfg.Classic})
 }
 
 // report records the result of an attempt, and reports whether to try again.

@@ -319,7 +319,7 @@ func (p *program) findReceiver(fail string) {
 				p.Add(asm.Mov.Reg(asm.R2, asm.R1), asm.And.Imm(asm.R2, filtered), asm.JEq.Imm(asm.R2, 0, unfiltered))
 				p.load(asm.R1, asm.R0, stationPort)
 				p.put(savedAt, asm.R1)
-				p.checkFlow(false, end)
+				p.checkFlow(end)
 				p.Move(portAt, savedAt, 4)
 				p.Jump(end)
 			})

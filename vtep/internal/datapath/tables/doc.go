@@ -2,8 +2,8 @@
 //
 // Userspace makes all decisions. It writes each station, address, permit and peer into a map before any traffic
 // arrives. The programs repeat the checks of forward.Tables.Leave and Arrive, and encapsulate or decapsulate packets in
-// place. They pass everything else to the workers, which forward it or count the drop. Encrypted networks have no
-// entries.
+// place. They pass everything else to the workers, which forward it or count the drop. They never encapsulate or
+// decapsulate for an encrypted network.
 //
 // Package datapath shows how a packet passes the five programs. Each has one file, with pseudo-C at its top:
 //
@@ -11,6 +11,7 @@
 //	arrive.go, down.go             incoming packets
 //	steps.go                       the steps that several programs share
 //	flows.go                       the steps for containers with a network policy
+//	shortcut.go                    from port to port, while the bridge has a policy
 //	layout.go                      the maps, the transit veth, the registers and the stack
 //
 // The other files are the daemon's side of the maps.

@@ -22,7 +22,7 @@ func flagIf(is bool, flag uint32) uint32 {
 
 func (n *Network) writeNetwork() error {
 	f, host := n.fwd, n.target.Relay == 0
-	if !n.filled || f.MTU() <= 0 {
+	if !n.filled || f.MTU() <= 0 || f.Sealed {
 		return n.entry.delete(n.vni)
 	}
 	return n.entry.set(n.vni, network{
@@ -59,10 +59,13 @@ func (n *Network) writeStation(mac addr.MAC) error {
 	s := station{Peer: peerOf(id), Flags: flagIf(n.fwd.Isolate && mac == n.fwd.GatewayMAC, sharedGateway)}
 	if port := n.portOf[mac]; port != nil && s.Peer == local {
 		s.Port, s.Flags = uint32(port.Device), s.Flags|flagIf(port.Router, router)
-		if s.Mark = s.Port; port.PolicyPort != 0 {
+		if s.Mark = s.Port; port.Filtered {
 			s.Mark, s.Flags = uint32(port.PolicyPort)|markTAP, s.Flags|filtered
 		}
+	} else if n.fwd.Sealed && s.Peer != local {
+		s.Port = uint32(n.target.TAP)
 	}
+	s.Flags |= flagIf(s.Port != 0 && n.filtered > 0 && n.fwd.Isolate, shortcut) // a bridge that learns has to see all packets
 	return n.stations.set(key, s)
 }
 

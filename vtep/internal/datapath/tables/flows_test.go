@@ -4,14 +4,20 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/dataplane/fdb"
 	"github.com/overlayd/overlayd/dataplane/frametest"
 	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/internal/netfilter/enforce"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/bpf"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/bpf/bpftest"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// flowScene has a sender with a policy on this host, and the three programs that use the flow cache.
+// flowScene has a sender with a policy on this host, and the programs that use the flow cache.
 type flowScene struct{ *scene }
 
 func newFlowScene(t *testing.T) flowScene {
@@ -20,6 +26,7 @@ func newFlowScene(t *testing.T) flowScene {
 	s.way = fromTAP
 	s.programs[PortName] = s.load(s.tables.LoadPort(Outlet{VNI: vni, Relay: 7}))
 	s.programs[policyName] = s.load(s.tables.LoadLeave(Outlet{VNI: vni, Relay: 7, TAP: tapDevice}))
+	s.programs[FlowName] = s.load(s.tables.LoadFlow(vni))
 	s.populate(false, shapes["isolated"])
 	filteredBy(sender, policyDevice)(s.scene)
 	s.tables.Sync()
@@ -27,15 +34,12 @@ func newFlowScene(t *testing.T) flowScene {
 	return s
 }
 
-// sends reports whether a frame of the sender bypasses the bridge.
-func (s flowScene) sends(frame []byte) bool {
-	return s.runner.Run(s.programs[PortName], bpftest.Packet{Data: frame}).Verdict == bpf.Redirected
+func (s flowScene) redirects(prog *ebpf.Program, frame []byte) bool {
+	return s.runner.Run(prog, bpftest.Packet{Data: frame}).Verdict == bpf.Redirected
 }
 
-// accept passes a frame on as the bridge does.
-func (s flowScene) accept(frame []byte) {
-	s.runner.Run(s.programs[policyName], bpftest.Packet{Data: frame})
-}
+// sends reports whether a frame of the sender bypasses the bridge.
+func (s flowScene) sends(frame []byte) bool { return s.redirects(s.programs[PortName], frame) }
 
 // receives reports whether a frame for the sender bypasses the bridge.
 func (s flowScene) receives(frame []byte) bool {
@@ -46,12 +50,19 @@ func (s flowScene) receives(frame []byte) bool {
 	return r.Mark == ownPort
 }
 
+// accept passes a frame to a program behind the bridge.
+func (s flowScene) accept(program string, frame []byte, mark uint32) {
+	if r := s.runner.Run(s.programs[program], bpftest.Packet{Data: frame, Mark: mark}); program == FlowName && r.Verdict != bpf.Next {
+		s.t.Fatalf("the verdict is %d", r.Verdict)
+	}
+}
+
 // age makes all entries older, and returns their number.
 func (s flowScene) age(ticks uint32) (entries int) {
 	all := map[flowKey]flow{}
 	key, value := flowKey{}, flow{}
 	for i := s.tables.flows.Iterate(); i.Next(&key, &value); {
-		all[key] = flow{value.Tick - ticks, value.State}
+		all[key] = flow{value.Tick - ticks, value.Epoch}
 	}
 	for key, value := range all {
 		linktest.Must(s.t, s.tables.flows.Put(key, value))
@@ -59,8 +70,22 @@ func (s flowScene) age(ticks uint32) (entries int) {
 	return len(all)
 }
 
-func segment(six, outgoing bool, port uint16, flags uint8) opts {
-	o := opts{SrcMAC: sender, DstMAC: receiver, Src: frametest.IP4(1), Dst: frametest.IP4(2), SrcPort: port, DstPort: 80, Flags: flags}
+// inOneTick repeats f with an empty cache until the programs' clock has not advanced meanwhile.
+func (s flowScene) inOneTick(f func()) {
+	tick := func() int64 {
+		var now unix.Timespec
+		linktest.Must(s.t, unix.ClockGettime(unix.CLOCK_MONOTONIC_COARSE, &now))
+		return now.Nano() >> tickShift
+	}
+	for start := int64(-1); start != tick(); f() {
+		start = tick()
+		s.tables.ForgetFlows()
+	}
+}
+
+// segment belongs to a connection between the sender's port own and the receiver's port other.
+func segment(six, outgoing bool, own, other uint16, flags uint8) opts {
+	o := opts{SrcMAC: sender, DstMAC: receiver, Src: frametest.IP4(1), Dst: frametest.IP4(2), SrcPort: own, DstPort: other, Flags: flags}
 	if six {
 		o.Src, o.Dst = frametest.IP6(1), frametest.IP6(2)
 	}
@@ -70,96 +95,108 @@ func segment(six, outgoing bool, port uint16, flags uint8) opts {
 	return o
 }
 
-// TestFlowChecks follows connections. A step is a direction, flags, and "!" if the segment has to pass the bridge, which accepts it.
-// With "x" the bridge denies it. "wait" lets the time of a refresh pass.
+// TestFlowChecks follows pairs, in which the container is the client or the server. A step is the direction to the server or to the
+// client, and flags. With "!" the segment has to pass the bridge, and with "+" the bridge then marks it. Each has another client port.
 func TestFlowChecks(t *testing.T) {
-	s, port := newFlowScene(t), uint16(2000)
-	const client, server = ">S! <SA! >A! ", "<S! >SA! <A! "
+	s := newFlowScene(t)
 	for name, steps := range map[string]string{
-		"a client":                        client + ">A <A <FA >A >FA! <A",
-		"a server":                        server + "<A >A >FA <A <FA! >A",
-		"a denied client":                 ">Sx <SA! >Ax <A!",
-		"a denied peer":                   "<Sx <Ax <FAx >RA! <A! >FA! <A!",
-		"a reset":                         client + "<R! >R!",
-		"a port that is used again":       client + "<FA >FA! <A " + client + "<FA >FA!",
-		"a SYN for an open connection":    server + "<S! >Sx",
-		"a long connection":               client + "wait <A >A! >A <A wait wait <A! >A! <A! <A",
-		"keepalives":                      server + "wait wait >A! <A! wait wait >A! <A! wait wait <A! >A!",
-		"a refresh that is denied":        client + "wait >Ax wait <A!",
-		"an end after a refresh":          client + "wait >A! >FA! <A! <FA!",
-		"a connection before its entry":   "<A! >A! >A! >A <A <FA! >A! >FA! <A!",
-		"a retransmitted second FIN":      server + ">FA <FA! <FA! >A",
-		"data that ends the handshake":    "<S! >SA! >A! <A",
-		"an outgoing segment of a flow":   client + "<FA accept >FA! <A",
-		"a FIN that ends the handshake":   "<S! >SA! <FA! >A",
-		"an entry that is long forgotten": client + "wait wait wait <A! <FA!",
+		"a pair":                       ">S! <SA! >A+ >A <A <SA >FA <R",
+		"a pair that the server shows": "<A+ >A <A",
+		"segments allow no SYN":        ">A+ >S! <S! >SF!",
+		"a SYN allows only SYNs":       ">S+ >S >A! <A! <S!",
+		"a SYN's verdict ends first":   ">S+ >A+ tick >S! >A <A",
+		"a refresh":                    ">A+ wait >A! <A! <A+ >A <A",
+		"changed rules":                ">S+ >A+ forget >S! >A! <A! >A+ <A",
 	} {
-		for six, build := range map[bool]func(opts) []byte{false: tcp4, true: tcp6} {
-			port++
-			for i, step := range strings.Fields(steps) {
-				var flags uint8
-				for letter, flag := range map[string]uint8{"S": header.TCPSyn, "A": header.TCPAck, "F": header.TCPFin, "R": header.TCPRst} {
-					if strings.Contains(step, letter) {
-						flags |= flag
-					}
-				}
-				frame, bypassed := build(segment(six, step[0] == '>', port, flags)), false
-				switch step[0] {
-				case 'w':
-					s.age(refreshTicks)
-					continue
-				case 'a': // as after a closed gate
-					s.accept(build(segment(six, true, port, header.TCPAck)))
-					continue
-				case '<':
-					bypassed = s.receives(frame)
-				case '>':
-					if bypassed = s.sends(frame); !bypassed && !strings.HasSuffix(step, "x") {
-						s.accept(frame)
-					}
-				}
-				if bypassed == strings.ContainsAny(step, "!x") {
-					t.Errorf("%s, IPv6 %v: step %d of %q bypasses the bridge: %v", name, six, i+1, steps, bypassed)
-				}
+		for i := range 4 {
+			six, serves, wrong := i&1 != 0, i&2 != 0, 0
+			s.inOneTick(func() { wrong = s.follow(strings.Fields(steps), six, serves) })
+			if wrong != 0 {
+				t.Errorf("%s, IPv6 %v, as the server %v: step %d of %q takes the wrong path", name, six, serves, wrong, steps)
 			}
 		}
 	}
 }
 
-// TestFlowKeyChecks opens one connection, and sends packets that differ from its segments in one way.
+// follow returns the number of the first step that goes wrong, or 0.
+func (s flowScene) follow(steps []string, six, serves bool) int {
+	for i, step := range steps {
+		if other := map[string]func(){"tick": func() { s.age(1) }, "wait": func() { s.age(refreshTicks) }, "forget": s.tables.ForgetFlows}[step]; other != nil {
+			other()
+			continue
+		}
+		var flags uint8
+		for letter, flag := range map[string]uint8{"S": header.TCPSyn, "A": header.TCPAck, "F": header.TCPFin, "R": header.TCPRst} {
+			if strings.Contains(step, letter) {
+				flags |= flag
+			}
+		}
+		own, other, mark := uint16(2000+i), uint16(80), uint32(enforce.MarkToClient)
+		if serves {
+			own, other = other, own
+		}
+		if step[0] == '>' {
+			mark = map[bool]uint32{false: enforce.MarkToServer, true: enforce.MarkOpens}[flags == header.TCPSyn]
+		}
+		outgoing, bypasses, behind := step[0] == '>' != serves, s.receives, FlowName
+		if outgoing {
+			bypasses, behind = s.sends, policyName
+		}
+		frame := map[bool]func(opts) []byte{false: tcp4, true: tcp6}[six](segment(six, outgoing, own, other, flags))
+		if bypasses(frame) == strings.ContainsAny(step, "!+") {
+			return i + 1
+		}
+		s.accept(behind, frame, flagIf(strings.HasSuffix(step, "+"), mark))
+	}
+	return 0
+}
+
+// TestFlowKeyChecks records one pair, and sends packets that differ from its segments in one way.
 func TestFlowKeyChecks(t *testing.T) {
 	s := newFlowScene(t)
+	stationAt(0, stranger)(s.scene)
+	senderMay(addr.Permit{Addresses: floating[:3]})(s.scene)
+	filteredBy(sender, policyDevice)(s.scene)
+	s.tables.Sync()
 	for i, f := range []struct {
 		tcp, udp func(opts) []byte
 		fragment func([]byte, byte, bool) []byte
 		other    opts
-	}{{tcp4, udp4, fragment4, opts{Dst: frametest.IP4(3)}}, {tcp6, udp6, fragment6, opts{Dst: frametest.IP6(3)}}} {
-		own := segment(i == 1, true, 2000, header.TCPAck)
+	}{
+		{tcp4, udp4, fragment4, opts{Src: frametest.IP4(200), Dst: frametest.IP4(3)}},
+		{tcp6, udp6, fragment6, opts{Src: frametest.IP6(200), Dst: frametest.IP6(3)}},
+	} {
+		own := segment(i == 1, true, 2000, 80, header.TCPAck)
 		with := func(edit func(*opts)) []byte { o := own; edit(&o); return f.tcp(o) }
-		s.accept(f.tcp(own))
-		if s.sends(f.tcp(own)); !s.sends(f.tcp(own)) {
-			t.Fatal("the connection's own segment passes the bridge")
+		if s.accept(policyName, f.tcp(own), enforce.MarkToServer); !s.sends(f.tcp(own)) {
+			t.Fatal("the pair's own segment passes the bridge")
 		}
-		stationAt(0, stranger)(s.scene)
-		s.tables.Sync()
 		for name, frame := range map[string][]byte{
-			"source port":      with(func(o *opts) { o.SrcPort++ }),
-			"destination port": with(func(o *opts) { o.DstPort++ }),
-			"destination":      with(func(o *opts) { o.Dst = f.other.Dst }),
-			"MAC address":      with(func(o *opts) { o.DstMAC = stranger }),
-			"protocol":         f.udp(own),
-			"fragmentation":    f.fragment(f.tcp(own), 0, true),
+			"server port":   with(func(o *opts) { o.DstPort++ }),
+			"role":          with(func(o *opts) { o.SrcPort, o.DstPort = o.DstPort, o.SrcPort }),
+			"source":        with(func(o *opts) { o.Src = f.other.Src }),
+			"destination":   with(func(o *opts) { o.Dst = f.other.Dst }),
+			"MAC address":   with(func(o *opts) { o.DstMAC = stranger }),
+			"protocol":      f.udp(own),
+			"fragmentation": f.fragment(f.tcp(own), 0, true),
 		} {
 			if s.sends(frame) {
 				t.Errorf("a packet with another %s bypasses the bridge", name)
 			}
 		}
 	}
+
+	// The bridge floods to the policy port what it finds no port for. No ingress rules have seen that.
 	before := s.age(0)
-	s.setPort(sender, ownPort)
+	stationAt(fdb.Local, stranger)(s.scene)
 	s.tables.Sync()
-	s.accept(tcp4(segment(false, true, 2001, header.TCPSyn)))
+	s.accept(policyName, tcp4(opts{DstMAC: stranger, Flags: header.TCPSyn}), enforce.MarkOpens)
+	s.accept(FlowName, udp4(opts{DstPort: 81}), enforce.MarkToServer)
+	s.accept(FlowName, patch(tcp4(opts{DstPort: 82}), l3, 0x46), enforce.MarkToServer)
+	s.accept(FlowName, patch(tcp4(opts{DstPort: 84}), 12, 0x88, 0xb5), enforce.MarkToServer)
+	s.accept(FlowName, fragment4(tcp4(opts{DstPort: 85}), 0, true), enforce.MarkToServer)
+	s.runner.Run(s.programs[FlowName], bpftest.Packet{Data: tcp4(opts{DstPort: 83}), Mark: enforce.MarkToServer, Tagged: true})
 	if after := s.age(0); after != before {
-		t.Errorf("a container without a policy raises the entries from %d to %d", before, after)
+		t.Errorf("packets of no pair raise the entries from %d to %d", before, after)
 	}
 }

@@ -18,13 +18,15 @@ const (
 
 // state is the only value of its map.
 type state struct {
-	expires  atomic.Uint64 // of the heartbeat, in nanoseconds of the monotonic clock
-	watchers atomic.Int64
+	expires   atomic.Uint64 // of the heartbeat, in nanoseconds of the monotonic clock
+	watchers  atomic.Int64
+	flowEpoch atomic.Uint32 // see ForgetFlows
 }
 
 const (
-	stateExpires  = uint32(unsafe.Offsetof(state{}.expires))
-	stateWatchers = uint32(unsafe.Offsetof(state{}.watchers))
+	stateExpires   = uint32(unsafe.Offsetof(state{}.expires))
+	stateWatchers  = uint32(unsafe.Offsetof(state{}.watchers))
+	stateFlowEpoch = uint32(unsafe.Offsetof(state{}.flowEpoch))
 )
 
 func monotonic() time.Duration {
@@ -49,16 +51,18 @@ func (t *Tables) Beat(ctx context.Context, each func()) {
 
 // Watch makes all packets for containers pass the ports of the bridge until end is called, so that captures see them there.
 func (t *Tables) Watch() (end func()) {
+	t.changeState(func(s *state) { s.watchers.Add(1) })
+	return func() { t.changeState(func(s *state) { s.watchers.Add(-1) }) }
+}
+
+// changeState calls f unless t is nil or closed.
+func (t *Tables) changeState(f func(*state)) {
 	if t == nil {
-		return func() {}
+		return
 	}
-	add := func(n int64) {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		if !t.closed {
-			t.state.all[0].watchers.Add(n)
-		}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.closed {
+		f(&t.state.all[0])
 	}
-	add(1)
-	return func() { add(-1) }
 }

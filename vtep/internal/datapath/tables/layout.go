@@ -71,7 +71,7 @@ type stationKey struct {
 
 type station struct {
 	Peer  uint32 // its fdb.VTEPID plus 1, or local
-	Port  uint32 // index of a local station's port; 0 = deliver through the TAP
+	Port  uint32 // index of a local station's port; 0 = deliver through the TAP; the TAP for a remote one of an encrypted network
 	Mark  uint32 // that leads a decapsulated packet to it; 0 = as for Port
 	Flags uint32
 	Seen  uint32 // when it last sent, in ticks (see tickShift); the programs write it on learning networks
@@ -84,6 +84,7 @@ const (
 	sharedGateway = 1 << iota // every host has this MAC address, so it must not send to other hosts
 	router                    // after NAT, it may forward packets addressed to its own IP address
 	filtered                  // the bridge applies network policy to its packets
+	shortcut                  // packets may reach Port without the bridge; see shortcut.go
 )
 
 const (
@@ -250,6 +251,7 @@ const (
 	LeaveName  = "overlayd_leave"
 	ArriveName = "overlayd_arrive"
 	UplinkName = "overlayd_uplink"
+	FlowName   = "overlayd_flow"
 	downName   = "overlayd_down"
 )
 
@@ -314,7 +316,7 @@ const (
 	hashAt
 	tickAt // of the monotonic clock
 	peerAt
-	portAt // station.Mark of the receiver
+	portAt // station.Mark of the receiver, or its Port
 	framesAt
 	bytesAt
 	savedAt // a field of a station, during another lookup

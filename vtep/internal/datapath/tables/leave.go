@@ -54,14 +54,14 @@ func (t *Tables) leaveProgram(o Outlet) *program {
 	p.readHeartbeat()
 	p.findNetwork("slow")
 	p.findPeer("slow")
+	if o.TAP != 0 { // not earlier: a local receiver's rules have not seen what the bridge floods to this port
+		p.remember(func(string) {})
+	}
 	p.Block(func(end string) {
 		p.unlessFlag(isolated, end)
 		p.checkSender("slow")
 	})
 	p.admitOutgoing("slow")
-	if o.TAP != 0 {
-		p.remember()
-	}
 	p.encapsulate(o.VNI, "slow")
 	if o.Relay == 0 {
 		p.load(asm.R1, heldReg, peerDevice)

@@ -25,7 +25,8 @@ type Port struct {
 	Device int
 	MACs   []addr.MAC // of the stations behind it
 	Router bool       // it is the gateway interface
-	// PolicyPort is set if network policy filters its packets. They then pass the bridge, between Device and this port of it.
+	// Filtered says that the bridge applies network policy to its packets. Those of the fast path enter the bridge at PolicyPort.
+	Filtered   bool
 	PolicyPort int
 }
 
@@ -44,6 +45,7 @@ type Network struct {
 	target    Target
 	ports     map[string]*Port // by the ID of the endpoint
 	portOf    map[addr.MAC]*Port
+	filtered  int // how many ports are
 	wantPods  map[addressKey]owner
 	behind    map[uint32]int // how many stations each peer has
 	filled    bool           // the first sync has ended
@@ -58,10 +60,10 @@ type Network struct {
 	members   part[memberKey, uint32]
 }
 
-// NewNetwork follows the tables of a network that is not in use yet. own are the addresses of its TAP. It returns nil for an
-// encrypted network.
+// NewNetwork follows the tables of a network that is not in use yet. own are the addresses of its TAP. An encrypted network
+// gets no entry of its own, so no program encapsulates or decapsulates for it. Its other entries serve the shortcut.
 func (t *Tables) NewNetwork(fwd *forward.Network, own []netip.Addr) *Network {
-	if t == nil || fwd.Sealed {
+	if t == nil {
 		return nil
 	}
 	n := &Network{
@@ -71,9 +73,12 @@ func (t *Tables) NewNetwork(fwd *forward.Network, own []netip.Addr) *Network {
 		pods: t.pods.part(), permits: t.permits.part(), members: t.members.part(),
 	}
 	fwd.Changed, fwd.FDB.ChangedMAC, fwd.Neighbors.ChangedIP = n.changes.settings, n.changes.station, n.changes.address
-	fwd.FDB.QuietMoves = true // the workers call Moved
+	fwd.FDB.QuietMoves = !fwd.Sealed // the workers call Moved
 	return n
 }
+
+// Encrypted reports whether the network is. It is false for nil.
+func (n *Network) Encrypted() bool { return n != nil && n.fwd.Sealed }
 
 // Enable writes all entries of the network, or changes its target.
 func (n *Network) Enable(target Target) error {
@@ -145,7 +150,9 @@ func (n *Network) SetDown(down bool) {
 func (n *Network) SetPort(id string, port *Port) {
 	n.t.mu.Lock()
 	var macs []addr.MAC
+	had := n.filtered > 0
 	if old := n.ports[id]; old != nil {
+		n.filtered -= int(flagIf(old.Filtered, 1))
 		for _, mac := range old.MACs {
 			if n.portOf[mac] == old {
 				delete(n.portOf, mac)
@@ -154,10 +161,14 @@ func (n *Network) SetPort(id string, port *Port) {
 		macs = old.MACs
 	}
 	if delete(n.ports, id); port != nil {
+		n.filtered += int(flagIf(port.Filtered, 1))
 		n.ports[id], macs = port, slices.Concat(macs, port.MACs)
 		for _, mac := range port.MACs {
 			n.portOf[mac] = port
 		}
+	}
+	if had != (n.filtered > 0) {
+		n.changes.station(addr.MAC{})
 	}
 	n.t.mu.Unlock()
 	for _, mac := range macs {

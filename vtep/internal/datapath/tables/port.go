@@ -8,7 +8,9 @@ package tables
 //	if (is_multicast(dst_mac))
 //		goto answer;
 //	to = stations[vni, dst_mac];
-//	if (!to || to->peer == LOCAL || !networks[vni] || stations[vni, src_mac].port != skb->ifindex)
+//	if (to && to->peer == LOCAL)
+//		return shortcut(skb, to);                    // NEXT without a network policy; see shortcut.go
+//	if (!to || !networks[vni] || stations[vni, src_mac].port != skb->ifindex)
 //		return NEXT;
 //	if (!parse(skb) || (stations[vni, src_mac].filtered && !bypasses(skb)))   // network policy; see flows.go
 //		return NEXT;
@@ -43,18 +45,16 @@ func (t *Tables) portProgram(o Outlet) *program {
 	p.readEthernet(o.VNI, "next")
 	p.Get(asm.R1, dstAt, asm.Byte)
 	p.Add(asm.JSet.Imm(asm.R1, 1, "multicast"))
-	p.findPeer("next") // first, so that traffic within the host costs little
+	p.findStation(dstAt, "next") // first, so that traffic within the host costs little
+	p.checkRemote("local")
 	p.readHeartbeat()
 	p.findNetwork("next")
 	p.checkPort("next")
 	p.load(asm.R1, asm.R0, stationFlags)
 	p.put(savedAt, asm.R1)
 	p.parse(header.EthernetLen, "next")
-	p.Block(func(end string) {
-		p.get(asm.R1, savedAt)
-		p.Add(asm.And.Imm(asm.R1, filtered), asm.JEq.Imm(asm.R1, 0, end))
-		p.checkFlow(true, "next")
-	})
+	p.get(asm.R1, savedAt)
+	p.checkFiltered("next")
 	p.hashFlow()
 	p.findGate(t.leaveGates.m, "next")
 	p.admitOutgoing("next")
@@ -62,6 +62,9 @@ func (t *Tables) portProgram(o Outlet) *program {
 	p.mark(0)
 	p.Add(asm.Mov.Imm(asm.R1, int32(o.Relay)))
 	p.redirect(asm.FnRedirectPeer, 0)
+
+	p.At("local")
+	p.shortcut(false, func() { p.findNetwork("next") }, "next")
 
 	p.At("multicast")
 	p.answer("next")

@@ -389,7 +389,7 @@ func portOf(mac addr.MAC, device int) given { return func(s *scene) { s.setPort(
 // filteredBy lets a network policy select a station at its own port.
 func filteredBy(mac addr.MAC, policyPort int) given {
 	return func(s *scene) {
-		s.mirror.SetPort(mac.String(), &Port{Device: ownPort, MACs: []addr.MAC{mac}, PolicyPort: policyPort})
+		s.mirror.SetPort(mac.String(), &Port{Device: ownPort, MACs: []addr.MAC{mac}, Filtered: true, PolicyPort: policyPort})
 	}
 }
 

@@ -40,6 +40,11 @@ func (p *program) readEthernet(vni addr.VNI, fail string) {
 // findPeer sets peerAt, or jumps to fail unless the destination is a station on another host.
 func (p *program) findPeer(fail string) {
 	p.findStation(dstAt, fail)
+	p.checkRemote(fail)
+}
+
+// checkRemote is findPeer for the station in R0.
+func (p *program) checkRemote(fail string) {
 	p.load(asm.R1, asm.R0, stationPeer)
 	p.Add(asm.JEq.Imm(asm.R1, local, fail))
 	p.put(peerAt, asm.R1)
@@ -434,29 +439,39 @@ func (p *program) findOwner(fail string) {
 func (p *program) checkOwner(fail string) {
 	p.Block(func(owns string) {
 		p.unlessFlag(isolated, owns)
-		p.Block(func(unregistered string) {
-			p.findOwner(unregistered)
-			p.Equal(srcAt, asm.R0, 0, 6, fail)
-			p.Jump(owns)
-		})
+		p.checkRegistered(owns, fail)
 		p.unlessFlag(complete, fail) // the address may belong to a station without an entry
 		p.Block(func(other string) {
 			p.checkEUI64(other, fail)
 			p.Jump(owns)
 		})
-		p.set(permitKeyAt, permitBits)
-		p.Move(permitKeyAt+4, vniAt, 4)
-		p.Move(permitKeyAt+8, srcAt, 6)
-		p.get(asm.R1, sixAt)
-		p.Put(permitKeyAt+14, asm.R1, asm.Half)
-		p.Move(permitKeyAt+16, ipAt, 16)
-		p.Lookup(p.t.permits.m, permitKeyAt, fail)
-		p.load(asm.R1, asm.R0, 0)
-		p.Add(asm.JEq.Imm(asm.R1, int32(permitAddress), owns))
-		p.Zero(permitKeyAt+8, 6)
-		p.Lookup(p.t.permits.m, permitKeyAt, owns)
-		p.Jump(fail)
+		p.checkPermit(owns, fail)
 	})
+}
+
+// checkRegistered jumps to owns if the address at ipAt is registered for the source MAC address, and to fail if it is for another.
+func (p *program) checkRegistered(owns, fail string) {
+	p.Block(func(unregistered string) {
+		p.findOwner(unregistered)
+		p.Equal(srcAt, asm.R0, 0, 6, fail)
+		p.Jump(owns)
+	})
+}
+
+// checkPermit jumps to owns if a permit of the source MAC address covers the address at ipAt, and otherwise to fail.
+func (p *program) checkPermit(owns, fail string) {
+	p.set(permitKeyAt, permitBits)
+	p.Move(permitKeyAt+4, vniAt, 4)
+	p.Move(permitKeyAt+8, srcAt, 6)
+	p.get(asm.R1, sixAt)
+	p.Put(permitKeyAt+14, asm.R1, asm.Half)
+	p.Move(permitKeyAt+16, ipAt, 16)
+	p.Lookup(p.t.permits.m, permitKeyAt, fail)
+	p.load(asm.R1, asm.R0, 0)
+	p.Add(asm.JEq.Imm(asm.R1, int32(permitAddress), owns))
+	p.Zero(permitKeyAt+8, 6)
+	p.Lookup(p.t.permits.m, permitKeyAt, owns)
+	p.Jump(fail)
 }
 
 // checkEUI64 jumps to other unless the address at ipAt is an EUI-64 link-local address (RFC 4291, appendix A). It jumps

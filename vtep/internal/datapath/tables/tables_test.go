@@ -205,12 +205,6 @@ func TestDisableLeavesNoEntry(t *testing.T) {
 	}
 }
 
-func TestEncryptedNetworksHaveNoEntries(t *testing.T) {
-	if w := newTalking(t); w.tables.NewNetwork(&forward.Network{Sealed: true}, nil) != nil {
-		t.Error("an encrypted network has a fast path")
-	}
-}
-
 // If an address does not fit in the map, a permit must not give it to another station. Traffic with entries continues.
 func TestFullMap(t *testing.T) {
 	w := newTalking(t)

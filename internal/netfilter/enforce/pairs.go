@@ -1,0 +1,107 @@
+package enforce
+
+import (
+	"errors"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/internal/nft"
+)
+
+// A pair is a client, a server and a TCP port, all within the network. conntrack sees the first connection of a pair, and the server's
+// answer adds the pair to a set. From then on the policies check its SYNs, and all other segments of the pair pass untracked. The rules
+// thus keep no state for a connection, and the fast path may forward it without them.
+
+const (
+	// maxPairs is the size of the set of each family. conntrack tracks the connections of further pairs.
+	maxPairs = 1 << 16
+	// keepPairs is conntrack's default timeout for an established connection.
+	keepPairs = 5 * 24 * time.Hour
+
+	pairChain, newPairChain, pairErrorChain = Prefix + "pair", Prefix + "new_pair", Prefix + "pair_error"
+)
+
+func pairSet(f family) string { return f.name("pairs") }
+
+func pairOp(f family, op uint32) []expr.Any {
+	return []expr.Any{&expr.Dynset{SrcRegKey: 1, SetName: pairSet(f), Operation: op}}
+}
+
+// pairKey loads the pair of a packet, whose source and destination port are at an offset in its transport header.
+func pairKey(toServer bool, source, destination nft.Field, ports uint32) []expr.Any {
+	if toServer {
+		return concat(source.Load(), destination.Load(), transport(ports+2, 2).Load())
+	}
+	return concat(destination.Load(), source.Load(), transport(ports, 2).Load())
+}
+
+func segmentKey(f family, toServer bool) []expr.Any {
+	return pairKey(toServer, nft.Source(f.Addr), nft.Destination(f.Addr), 0)
+}
+
+// pairs adds the sets and chains for the pairs in these subnets. It returns the rules that mark their packets before conntrack.
+func (b *builder) pairs(subnets []netip.Prefix) (match nft.Rules) {
+	var learn, errs nft.Rules
+	for _, f := range []family{ipv4, ipv6} {
+		own := slices.DeleteFunc(slices.Clone(subnets), func(p netip.Prefix) bool { return !f.has(p.Addr()) })
+		if len(own) == 0 {
+			continue
+		}
+		set := concatSet(pairSet(f), f.kind(), f.kind(), nftables.TypeInetService)
+		set.Dynamic, set.HasTimeout, set.Timeout, set.Size = true, true, keepPairs, maxPairs
+		b.Sets = append(b.Sets, nft.Set{Set: set})
+		for _, m := range []uint32{MarkToServer, MarkToClient} {
+			segments := tcp
+			if m == MarkToClient { // such a SYN is a connection in the other direction
+				segments = nft.Not(tcpFlags(syn))
+			}
+			match.Add("", b.is(f), segments, segmentKey(f, m == MarkToServer), in(set.Name), pairOp(f, unix.NFT_DYNSET_OP_UPDATE), setMark(m), goTo(pairChain))
+			errs.Add("", b.is(f), quoted(f, m == MarkToServer), in(set.Name), setMark(markRelated))
+		}
+		for _, subnet := range own {
+			learn.Add("", b.is(f), nft.Source(f.Addr).Within(subnet), nft.Destination(f.Addr).Within(subnet), segmentKey(f, false), pairOp(f, unix.NFT_DYNSET_OP_ADD))
+		}
+	}
+	match.Add("", nft.Protocol(unix.IPPROTO_ICMP), icmpType.Is(header.ICMPUnreachable), goTo(pairErrorChain))
+	match.Add("", nft.Protocol(unix.IPPROTO_ICMPV6), between(icmpType, []byte{header.ICMPv6Unreachable}, []byte{header.ICMPv6PacketTooBig}), goTo(pairErrorChain))
+	b.chain(nftables.Chain{Name: newPairChain}, subnets, func(r *nft.Rules) { *r = learn })
+	b.chain(nftables.Chain{Name: pairErrorChain}, subnets, func(r *nft.Rules) { *r = errs })
+	b.chain(nftables.Chain{Name: pairChain}, nil, func(r *nft.Rules) {
+		const whole = "conntrack has to reassemble fragments"
+		r.Add(whole, b.is(ipv4), nft.Masked(network(6, 2).Load(), nft.U16(0x3fff), nft.U16(0)), notrack)
+		r.Add(whole, b.is(ipv6), network(6, 1).Is(unix.IPPROTO_TCP), notrack)
+		r.Add("the policies decide", tcpFlags(syn), setMark(MarkOpens))
+	})
+	return match
+}
+
+// quoted loads the pair of the TCP segment that an ICMP error quotes. The error's destination stands for that segment's source, so an
+// error reaches nobody else.
+func quoted(f family, toServer bool) []expr.Any {
+	const ip = 8 // offset of the quoted IP header
+	destination := nft.Destination(f.Addr)
+	peer := transport(ip+destination.Offset, destination.Size)
+	if f.Is4() {
+		return slices.Concat(transport(ip, 1).Is(0x45), transport(ip+9, 1).Is(unix.IPPROTO_TCP), pairKey(toServer, destination, peer, ip+header.IPv4MinLen))
+	}
+	return slices.Concat(transport(ip+6, 1).Is(unix.IPPROTO_TCP), pairKey(toServer, destination, peer, ip+header.IPv6Len))
+}
+
+// ForgetPairs deletes the pairs that have one of the addresses from a table of Bridged.
+func ForgetPairs(t *nft.Table, addresses map[netip.Addr]bool) (err error) {
+	for _, f := range []family{ipv4, ipv6} {
+		err = errors.Join(err, t.DeleteElements(pairSet(f), func(key []byte) bool {
+			n := f.BitLen() / 8
+			client, _ := netip.AddrFromSlice(key[:min(n, len(key))])
+			server, _ := netip.AddrFromSlice(key[min(n, len(key)):min(2*n, len(key))])
+			return addresses[client] || addresses[server]
+		}))
+	}
+	return err
+}
