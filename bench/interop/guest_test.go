@@ -25,7 +25,7 @@ func TestDebianKernel(t *testing.T) {
 		linktest.Skip(t, "needs amd64")
 	}
 	linktest.Need(t, "qemu-system-x86_64", "dash", "wg", "/usr/lib/cni/ptp")
-	runGuest(t, "amd64", "^TestKernelForwarding$/default|^TestUplinks$|^TestDoctorAloneConntrack$|^TestTracer|^TestPolicy$|^TestPairs$", "internal/netfilter/enforce")
+	runGuest(t, "amd64", "^TestKernelForwarding$/default|^TestUplinks$|^TestDoctorAloneConntrack$|^TestTracer|^TestPolicy$|^TestPairs$", "vtep/internal/sandbox")
 }
 
 // TestArm64 runs the packet path of the arm64 build on Debian's arm64 kernel. It includes the checks of the BPF programs, which

@@ -10,7 +10,6 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/nft"
 )
 
@@ -68,8 +67,9 @@ func (b *builder) pairs(subnets []netip.Prefix) (match nft.Rules) {
 			learn.Add("", b.is(f), nft.Source(f.Addr).Within(subnet), nft.Destination(f.Addr).Within(subnet), segmentKey(f, false), pairOp(f, unix.NFT_DYNSET_OP_ADD))
 		}
 	}
-	match.Add("", nft.Protocol(unix.IPPROTO_ICMP), icmpType.Is(header.ICMPUnreachable), goTo(pairErrorChain))
-	match.Add("", nft.Protocol(unix.IPPROTO_ICMPV6), between(icmpType, []byte{header.ICMPv6Unreachable}, []byte{header.ICMPv6PacketTooBig}), goTo(pairErrorChain))
+	const unreachable, unreachable6, tooBig6 = 3, 1, 2
+	match.Add("", nft.Protocol(unix.IPPROTO_ICMP), icmpType.Is(unreachable), goTo(pairErrorChain))
+	match.Add("", nft.Protocol(unix.IPPROTO_ICMPV6), between(icmpType, []byte{unreachable6}, []byte{tooBig6}), goTo(pairErrorChain))
 	b.chain(nftables.Chain{Name: newPairChain}, subnets, func(r *nft.Rules) { *r = learn })
 	b.chain(nftables.Chain{Name: pairErrorChain}, subnets, func(r *nft.Rules) { *r = errs })
 	b.chain(nftables.Chain{Name: pairChain}, nil, func(r *nft.Rules) {
@@ -84,13 +84,13 @@ func (b *builder) pairs(subnets []netip.Prefix) (match nft.Rules) {
 // quoted loads the pair of the TCP segment that an ICMP error quotes. The error's destination stands for that segment's source, so an
 // error reaches nobody else.
 func quoted(f family, toServer bool) []expr.Any {
-	const ip = 8 // offset of the quoted IP header
+	const ip, tcp4, tcp6 = 8, 8 + 20, 8 + 40 // offsets of the quoted headers
 	destination := nft.Destination(f.Addr)
 	peer := transport(ip+destination.Offset, destination.Size)
 	if f.Is4() {
-		return slices.Concat(transport(ip, 1).Is(0x45), transport(ip+9, 1).Is(unix.IPPROTO_TCP), pairKey(toServer, destination, peer, ip+header.IPv4MinLen))
+		return slices.Concat(transport(ip, 1).Is(0x45), transport(ip+9, 1).Is(unix.IPPROTO_TCP), pairKey(toServer, destination, peer, tcp4))
 	}
-	return slices.Concat(transport(ip+6, 1).Is(unix.IPPROTO_TCP), pairKey(toServer, destination, peer, ip+header.IPv6Len))
+	return slices.Concat(transport(ip+6, 1).Is(unix.IPPROTO_TCP), pairKey(toServer, destination, peer, tcp6))
 }
 
 // ForgetPairs deletes the pairs that have one of the addresses from a table of Bridged.

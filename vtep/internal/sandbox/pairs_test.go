@@ -1,6 +1,6 @@
 //go:build e2e
 
-package enforce
+package sandbox
 
 import (
 	"bytes"
@@ -19,6 +19,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/frametest"
 	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/internal/netfilter/enforce"
 	"github.com/overlayd/overlayd/internal/nft"
 	"github.com/overlayd/overlayd/internal/policy"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
@@ -27,12 +28,14 @@ import (
 // The stations of a wire. The database has a port of its own, and the others share the second one.
 const db, api, web = 1, 2, 3
 
+const syn, ack, rst = header.TCPSyn, header.TCPAck, header.TCPRst
+
 // wire is a bridge with the rules of a policy for the database.
 type wire struct {
 	t       *testing.T
 	six     bool
 	table   *nft.Table
-	bridge  Bridge
+	bridge  enforce.Bridge
 	sockets map[bool]int // by whether the database is there
 }
 
@@ -47,7 +50,7 @@ func newWire(t *testing.T, six bool) *wire {
 	}
 	linktest.Must(t, unix.SchedSetaffinity(0, &one))
 	t.Cleanup(func() { linktest.Must(t, unix.SchedSetaffinity(0, &cpus)) })
-	w := &wire{t: t, six: six, sockets: map[bool]int{}, bridge: Bridge{
+	w := &wire{t: t, six: six, sockets: map[bool]int{}, bridge: enforce.Bridge{
 		Port: func(id string) string { return "v" + id }, MACs: [][6]byte{frametest.MAC(db)}, Conntrack: true,
 		Subnets: []netip.Prefix{netip.PrefixFrom(frametest.IP4(0), 24), netip.PrefixFrom(frametest.IP6(0), 64)},
 	}}
@@ -64,12 +67,12 @@ func newWire(t *testing.T, six bool) *wire {
 		w.sockets[isDB] = fd
 	}
 	var err error
-	w.table, err = nft.Open(nftables.TableFamilyBridge, BridgeTable)
+	w.table, err = nft.Open(nftables.TableFamilyBridge, enforce.BridgeTable)
 	linktest.Must(t, err)
 	t.Cleanup(func() { w.table.Close() })
 	if w.allow() != nil {
 		w.bridge.Conntrack = false
-		_, err = nft.With(nftables.TableFamilyINet, BridgeTable, func(t *nft.Table) (nft.Change, error) { return t.Apply(Tracking()) })
+		_, err = nft.With(nftables.TableFamilyINet, enforce.BridgeTable, func(t *nft.Table) (nft.Change, error) { return t.Apply(enforce.Tracking()) })
 		linktest.Must(t, err)
 		linktest.Setting(t, "net/bridge/bridge-nf-call-iptables", "1")
 		linktest.Setting(t, "net/bridge/bridge-nf-call-ip6tables", "1")
@@ -87,7 +90,7 @@ func (w *wire) allow(clients ...netip.Addr) error {
 		})
 	}
 	subject := policy.Subject{ID: "db", Names: []string{"db"}, Addresses: []netip.Addr{frametest.IP4(db), frametest.IP6(db)}, Local: true}
-	_, err := w.table.Apply(Bridged(policy.Compile(&policy.World{Subjects: []policy.Subject{subject}, Policies: []policy.Policy{p}}), w.bridge))
+	_, err := w.table.Apply(enforce.Bridged(policy.Compile(&policy.World{Subjects: []policy.Subject{subject}, Policies: []policy.Policy{p}}), w.bridge))
 	return err
 }
 
@@ -181,8 +184,8 @@ func (w *wire) fragments(source uint16) (out [][]byte) {
 }
 
 func (w *wire) count() (pairs, tracked int) {
-	for _, f := range []family{ipv4, ipv6} {
-		all, err := w.table.ElementCounters(pairSet(f))
+	for _, set := range []string{"policy_pairs_4", "policy_pairs_6"} {
+		all, err := w.table.ElementCounters(set)
 		linktest.Must(w.t, err)
 		pairs += len(all)
 	}
@@ -229,9 +232,9 @@ func TestPairs(t *testing.T) {
 			w.expect("a SYN without the right", false, w.tcp(api, 2004, db, 80, syn))
 			w.expect("a SYN from the port of a connection", false, w.tcp(api, 2000, db, 80, syn))
 			w.expect("an open connection", true, w.tcp(api, 2005, db, 80, ack))
-			linktest.Must(t, ForgetPairs(w.table, map[netip.Addr]bool{w.address(web): true}))
+			linktest.Must(t, enforce.ForgetPairs(w.table, map[netip.Addr]bool{w.address(web): true}))
 			w.expect("a segment after another address was released", true, w.tcp(api, 2005, db, 80, ack))
-			linktest.Must(t, ForgetPairs(w.table, map[netip.Addr]bool{w.address(api): true}))
+			linktest.Must(t, enforce.ForgetPairs(w.table, map[netip.Addr]bool{w.address(api): true}))
 			w.expect("a segment of the address's next owner", false, w.tcp(api, 2005, db, 80, ack))
 
 			// Clients from outside are too many for the set.
@@ -248,17 +251,17 @@ func TestPairs(t *testing.T) {
 func TestTooManyPairs(t *testing.T) {
 	w := newWire(t, false)
 	linktest.Must(t, w.allow(w.address(api)))
-	elements := make([]string, maxPairs)
+	elements := make([]string, 65536)
 	for port := range elements {
 		elements[port] = fmt.Sprintf("%v . %v . %d", w.address(web), w.address(db), port)
 	}
-	linktest.NFT(t, fmt.Sprintf("add element bridge %s %s { %s }", BridgeTable, pairSet(ipv4), strings.Join(elements, ",")))
+	linktest.NFT(t, fmt.Sprintf("add element bridge %s policy_pairs_4 { %s }", enforce.BridgeTable, strings.Join(elements, ",")))
 	w.expect("a SYN", true, w.tcp(api, 2000, db, 80, syn))
 	w.expect("its answer", true, w.tcp(db, 80, api, 2000, syn|ack))
 	w.expect("the end of the handshake", true, w.tcp(api, 2000, db, 80, ack))
 	w.expect("the server's data", true, w.tcp(db, 80, api, 2000, ack))
 	w.expect("a segment without a connection", false, w.tcp(db, 80, api, 2001, ack))
-	linktest.Must(t, ForgetPairs(w.table, map[netip.Addr]bool{w.address(web): true}))
+	linktest.Must(t, enforce.ForgetPairs(w.table, map[netip.Addr]bool{w.address(web): true}))
 	if pairs, _ := w.count(); pairs != 0 {
 		t.Errorf("%d pairs remain", pairs)
 	}
