@@ -159,6 +159,13 @@ func TestPolicy(t *testing.T) {
 		}
 	}
 
+	t.Log("the fast path forgets its verdict on a SYN")
+	console := []*attempt{{name: "console", from: blue.all["console"], protocol: "tcp", to: netip.AddrPortFrom(db.ip, databasePort)}}
+	bypassesBridge(t, d.worker.sandbox(network), containers["blue console"], db)
+	d.worker.sh("endpoint update blue console --label-rm tier")
+	blue.check(t, "at once after the label is gone", console)
+	d.worker.sh("endpoint update blue console --label tier=admin")
+
 	t.Log("dead daemons")
 	d.manager.kill()
 	d.worker.kill()
