@@ -107,8 +107,8 @@ func (p *attempt) send(payload string) (answered bool) {
 		}
 	}
 	var c net.Conn
-	if p.from.Do(func() (err error) { c, err = d.Dial(p.protocol, p.to.String()); return err }) != nil {
-		return false
+	if err := p.from.Do(func() (err error) { c, err = d.Dial(p.protocol, p.to.String()); return err }); err != nil {
+		return p.port == 0 && errors.Is(err, unix.EADDRINUSE) && p.send(payload) // an earlier probe has left the port in TIME_WAIT
 	}
 	defer c.Close()
 	if p.protocol == "tcp" {

@@ -233,7 +233,7 @@ func TestPolicy(t *testing.T) {
 		t.Error("the rules have no pair with api as the client")
 	}
 	d.manager.sh("endpoint rm blue api")
-	linktest.Await(t, "the rules to forget api's pairs", func() bool { return !paired() })
+	linktest.Await(t, "end of api's pairs", func() bool { return !paired() })
 	delete(blue.all, "api")
 	blue.add("heir", s.add(d.manager, network, "heir", "--ip "+api.ip.String()))
 	blue.await(t, "with a new owner", blue.matrix(onlyToDatabase(true)))
