@@ -21,8 +21,7 @@ const BridgeTable = "overlayd-policy"
 const (
 	markEstablished = 1 << iota // Tracking sets this and the next
 	markReply
-	markRelated  // an ICMP error for a pair; see pairs.go
-	MarkToServer // a segment of a pair, other than a SYN; the fast path reads this and the next two
+	MarkToServer // a segment of a pair, other than a SYN (pairs.go); the fast path reads this and the next two
 	MarkToClient
 	MarkOpens // a pair's SYN, unless it passes only because of an audit
 )
@@ -91,18 +90,22 @@ func portSet(name string) nftables.Set {
 func Bridged(filter *policy.Filter, br Bridge) *nft.Ruleset {
 	b := newBuilder(filter, true)
 	port := func(s *policy.Isolated) []string { return []string{string(nft.DeviceName(br.Port(s.ID)))} }
-	b.track(br, port)
+	pairs := b.pairs(br.Subnets)
+	b.track(br, port, pairs.mark)
 	open, reply := marked(markEstablished), marked(markReply)
 	if br.Conntrack {
 		open, reply = established, nft.IsReply()
 	}
 	const segments, others = Prefix + "segments", Prefix + "others"
-	b.chain(nftables.Chain{Name: segments}, br.Conntrack, func(r *nft.Rules) {
+	inputs := []any{br.Conntrack, br.Subnets}
+	b.chain(nftables.Chain{Name: segments}, inputs, func(r *nft.Rules) {
 		r.Add("", reply, tcpBits(rst, 0), nft.Jump(newPairChain))
 		r.Add("open TCP connections", open, accept)
+		*r = append(*r, pairs.segments...)
 	})
-	b.chain(nftables.Chain{Name: others}, br.Conntrack, func(r *nft.Rules) {
+	b.chain(nftables.Chain{Name: others}, inputs, func(r *nft.Rules) {
 		r.Add("other open flows, and related ICMP", open, accept)
+		*r = append(*r, pairs.errors...)
 		allowLink(r)
 	})
 	for _, d := range policy.Directions() {
@@ -110,7 +113,7 @@ func Bridged(filter *policy.Filter, br Bridge) *nft.Ruleset {
 			continue
 		}
 		var rules nft.Rules
-		rules.Add("packets of a pair", marked(markRelated|MarkToServer|MarkToClient), accept)
+		rules.Add("packets of a pair", marked(MarkToServer|MarkToClient), accept)
 		rules.Add("", nft.Not(tcpFlags(syn)), nft.Jump(segments))
 		rules.Add("", nft.Not(tcp), nft.Jump(others))
 		rules.Add("", etherType(unix.ETH_P_ARP), accept)
@@ -136,7 +139,7 @@ func allowLink(r *nft.Rules) {
 }
 
 // track keeps the flows of other containers, and those of pairs, out of the conntrack table.
-func (b *builder) track(br Bridge, port func(*policy.Isolated) []string) {
+func (b *builder) track(br Bridge, port func(*policy.Isolated) []string, pairs nft.Rules) {
 	from := nft.Set{Set: portSet("ports"), Elements: map[string]string{}}
 	to := nft.Set{Set: nftables.Set{Name: Prefix + "macs", KeyType: nftables.TypeEtherAddr}, Elements: map[string]string{}}
 	for i := range b.filter.Isolated {
@@ -149,7 +152,7 @@ func (b *builder) track(br Bridge, port func(*policy.Isolated) []string) {
 	notIn := func(set string) []expr.Any {
 		return []expr.Any{&expr.Lookup{SourceRegister: 1, SetName: set, Invert: true}}
 	}
-	destination, pairs := nft.Field{Base: expr.PayloadBaseLLHeader, Size: 6}, b.pairs(br.Subnets)
+	destination := nft.Field{Base: expr.PayloadBaseLLHeader, Size: 6}
 	b.chain(nft.BaseChain(Prefix+"track", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, new(bridgeRaw)), br.Subnets, func(r *nft.Rules) {
 		r.Add("neither end has a policy", ifname(expr.MetaKeyIIFNAME), notIn(from.Name), []expr.Any{destination.Load()}, notIn(to.Name), notrack, accept)
 		*r = append(*r, pairs...)

@@ -23,7 +23,7 @@ const (
 	// keepPairs is conntrack's default timeout for an established connection.
 	keepPairs = 5 * 24 * time.Hour
 
-	pairChain, newPairChain, pairErrorChain = Prefix + "pair", Prefix + "new_pair", Prefix + "pair_error"
+	pairChain, newPairChain = Prefix + "pair", Prefix + "new_pair"
 )
 
 func pairSet(f family) string { return f.name("pairs") }
@@ -44,9 +44,16 @@ func segmentKey(f family, toServer bool) []expr.Any {
 	return pairKey(toServer, nft.Source(f.Addr), nft.Destination(f.Addr), 0)
 }
 
-// pairs adds the sets and chains for the pairs in these subnets. It returns the rules that mark their packets before conntrack.
-func (b *builder) pairs(subnets []netip.Prefix) (match nft.Rules) {
-	var learn, errs nft.Rules
+// pairRules are the rules for pairs, by the place where they run.
+type pairRules struct {
+	mark     nft.Rules // before conntrack
+	segments nft.Rules // accept the segments that are not marked
+	errors   nft.Rules // accept ICMP errors
+}
+
+// pairs adds the sets and chains for the pairs in these subnets.
+func (b *builder) pairs(subnets []netip.Prefix) (out pairRules) {
+	var learn nft.Rules
 	for _, f := range []family{ipv4, ipv6} {
 		own := slices.DeleteFunc(slices.Clone(subnets), func(p netip.Prefix) bool { return !f.has(p.Addr()) })
 		if len(own) == 0 {
@@ -55,42 +62,49 @@ func (b *builder) pairs(subnets []netip.Prefix) (match nft.Rules) {
 		set := concatSet(pairSet(f), f.kind(), f.kind(), nftables.TypeInetService)
 		set.Dynamic, set.HasTimeout, set.Timeout, set.Size = true, true, keepPairs, maxPairs
 		b.Sets = append(b.Sets, nft.Set{Set: set})
-		for _, m := range []uint32{MarkToServer, MarkToClient} {
-			segments := tcp
-			if m == MarkToClient { // such a SYN is a connection in the other direction
+		for _, mark := range []uint32{MarkToServer, MarkToClient} {
+			toServer, segments := mark == MarkToServer, tcp
+			if !toServer { // the server's SYN would be a connection in the other direction
 				segments = nft.Not(tcpFlags(syn))
 			}
-			match.Add("", b.is(f), segments, segmentKey(f, m == MarkToServer), in(set.Name), pairOp(f, unix.NFT_DYNSET_OP_UPDATE), setMark(m), goTo(pairChain))
-			errs.Add("", b.is(f), quoted(f, m == MarkToServer), in(set.Name), setMark(markRelated))
+			out.mark.Add("", b.is(f), whole(f), segments, segmentKey(f, toServer), in(set.Name), pairOp(f, unix.NFT_DYNSET_OP_UPDATE), setMark(mark), goTo(pairChain))
+			out.segments.Add("a pair's segment that was in fragments", b.is(f), tcp, segmentKey(f, toServer), in(set.Name), accept)
+			out.errors.Add("an error for a pair", b.is(f), quoted(f, toServer), in(set.Name), accept)
 		}
 		for _, subnet := range own {
 			learn.Add("", b.is(f), nft.Source(f.Addr).Within(subnet), nft.Destination(f.Addr).Within(subnet), segmentKey(f, false), pairOp(f, unix.NFT_DYNSET_OP_ADD))
 		}
 	}
-	const unreachable, unreachable6, tooBig6 = 3, 1, 2
-	match.Add("", nft.Protocol(unix.IPPROTO_ICMP), icmpType.Is(unreachable), goTo(pairErrorChain))
-	match.Add("", nft.Protocol(unix.IPPROTO_ICMPV6), between(icmpType, []byte{unreachable6}, []byte{tooBig6}), goTo(pairErrorChain))
 	b.chain(nftables.Chain{Name: newPairChain}, subnets, func(r *nft.Rules) { *r = learn })
-	b.chain(nftables.Chain{Name: pairErrorChain}, subnets, func(r *nft.Rules) { *r = errs })
 	b.chain(nftables.Chain{Name: pairChain}, nil, func(r *nft.Rules) {
-		const whole = "conntrack has to reassemble fragments"
-		r.Add(whole, b.is(ipv4), nft.Masked(network(6, 2).Load(), nft.U16(0x3fff), nft.U16(0)), notrack)
-		r.Add(whole, b.is(ipv6), network(6, 1).Is(unix.IPPROTO_TCP), notrack)
+		r.Add("", notrack)
 		r.Add("the policies decide", tcpFlags(syn), setMark(MarkOpens))
 	})
-	return match
+	return out
+}
+
+// whole matches the packets that conntrack will not reassemble. A fragment must get no mark: its padding could pose as a header, and the
+// reassembled packet would keep the mark.
+func whole(f family) []expr.Any {
+	if f.Is4() {
+		return nft.Masked(network(6, 2).Load(), nft.U16(0x3fff), nft.U16(0))
+	}
+	return network(6, 1).Is(unix.IPPROTO_TCP)
 }
 
 // quoted loads the pair of the TCP segment that an ICMP error quotes. The error's destination stands for that segment's source, so an
 // error reaches nobody else.
 func quoted(f family, toServer bool) []expr.Any {
 	const ip, tcp4, tcp6 = 8, 8 + 20, 8 + 40 // offsets of the quoted headers
+	const unreachable, unreachable6, tooBig6 = 3, 1, 2
 	destination := nft.Destination(f.Addr)
 	peer := transport(ip+destination.Offset, destination.Size)
 	if f.Is4() {
-		return slices.Concat(transport(ip, 1).Is(0x45), transport(ip+9, 1).Is(unix.IPPROTO_TCP), pairKey(toServer, destination, peer, tcp4))
+		return slices.Concat(nft.Protocol(unix.IPPROTO_ICMP), icmpType.Is(unreachable),
+			transport(ip, 1).Is(0x45), transport(ip+9, 1).Is(unix.IPPROTO_TCP), pairKey(toServer, destination, peer, tcp4))
 	}
-	return slices.Concat(transport(ip+6, 1).Is(unix.IPPROTO_TCP), pairKey(toServer, destination, peer, tcp6))
+	return slices.Concat(nft.Protocol(unix.IPPROTO_ICMPV6), between(icmpType, []byte{unreachable6}, []byte{tooBig6}),
+		transport(ip+6, 1).Is(unix.IPPROTO_TCP), pairKey(toServer, destination, peer, tcp6))
 }
 
 // ForgetPairs deletes the pairs that have one of the addresses from a table of Bridged.

@@ -56,7 +56,8 @@ type Filter struct {
 	diverted int             // the same, once the fast path serves it
 }
 
-// SetPolicy writes the rules. When it returns, no packet of an isolated interface bypasses them.
+// SetPolicy writes the rules. When it returns, no packet of an isolated interface bypasses them. The programs of an earlier
+// process know only its policies, and may forward until the fast path has replaced them.
 func (s *Sandbox) SetPolicy(p Policy) {
 	if s == nil {
 		return

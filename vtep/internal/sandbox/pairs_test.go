@@ -183,6 +183,18 @@ func (w *wire) fragments(source uint16) (out [][]byte) {
 	return out
 }
 
+// tinyFragments returns an IPv4 SYN whose first fragment ends before the flags. Ethernet padding has zeros in their place.
+func (w *wire) tinyFragments(from, source, to, destination uint16) (out [][]byte) {
+	segment := w.ip(from, to).TCP(source, destination, frametest.TCPFlags(syn)).Payload(40).Bytes()[header.EthernetLen+header.IPv4MinLen:]
+	for i, piece := range [][]byte{segment[:8], segment[8:]} {
+		frame := frametest.Ethernet(frametest.MAC(to), frametest.MAC(from)).IPv4(w.address(from), w.address(to), func(l *layers.IPv4) {
+			l.Protocol, l.Id, l.FragOffset, l.Flags = layers.IPProtocolTCP, source+destination, uint16(i), layers.IPv4Flag(1-i)
+		}).Data(piece).Bytes()
+		out = append(out, append(frame, make([]byte, 20*(1-i))...))
+	}
+	return out
+}
+
 func (w *wire) count() (pairs, tracked int) {
 	for _, set := range []string{"policy_pairs_4", "policy_pairs_6"} {
 		all, err := w.table.ElementCounters(set)
@@ -231,6 +243,10 @@ func TestPairs(t *testing.T) {
 			linktest.Must(t, w.allow())
 			w.expect("a SYN without the right", false, w.tcp(api, 2004, db, 80, syn))
 			w.expect("a SYN from the port of a connection", false, w.tcp(api, 2000, db, 80, syn))
+			if !six {
+				w.expect("a SYN in tiny fragments", false, w.tinyFragments(api, 2006, db, 80)...)
+				w.expect("the server's SYN in tiny fragments", false, w.tinyFragments(db, 80, api, 22)...)
+			}
 			w.expect("an open connection", true, w.tcp(api, 2005, db, 80, ack))
 			linktest.Must(t, enforce.ForgetPairs(w.table, map[netip.Addr]bool{w.address(web): true}))
 			w.expect("a segment after another address was released", true, w.tcp(api, 2005, db, 80, ack))

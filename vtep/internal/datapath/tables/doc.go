@@ -5,7 +5,7 @@
 // place. They pass everything else to the workers, which forward it or count the drop. They never encapsulate or
 // decapsulate for an encrypted network.
 //
-// Package datapath shows how a packet passes the five programs. Each has one file, with pseudo-C at its top:
+// Package datapath shows how a packet passes the programs. Each has one file, with pseudo-C at its top:
 //
 //	port.go, leave.go, uplink.go   outgoing packets
 //	arrive.go, down.go             incoming packets

@@ -45,7 +45,7 @@ type Network struct {
 	target    Target
 	ports     map[string]*Port // by the ID of the endpoint
 	portOf    map[addr.MAC]*Port
-	filtered  int // how many ports are
+	filtered  int // number of ports with a policy
 	wantPods  map[addressKey]owner
 	behind    map[uint32]int // how many stations each peer has
 	filled    bool           // the first sync has ended
