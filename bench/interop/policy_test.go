@@ -166,6 +166,11 @@ func TestPolicy(t *testing.T) {
 	blue.check(t, "at once after the label is gone", console)
 	d.worker.sh("endpoint update blue console --label tier=admin")
 
+	t.Log("a new TAP")
+	shell(t, d.worker.sandbox("vault"), "ip link delete tap0")
+	vault.check(t, "with a new TAP", vault.matrix(example))
+	bypassesBridge(t, d.worker.sandbox("vault"), containers["vault api"], containers["vault db"])
+
 	t.Log("dead daemons")
 	d.manager.kill()
 	d.worker.kill()

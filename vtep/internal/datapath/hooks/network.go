@@ -112,7 +112,8 @@ func (n *Network) SetTAP(tap TAP, later bool) {
 // setEncrypted lets the first port with a policy attach the shortcut to this TAP.
 func (n *Network) setEncrypted(tap TAP) {
 	n.mu.Lock()
-	_ = n.closePrograms() // the ports keep theirs until they get the new ones
+	err := errors.Join(n.entries.Disable(), n.closePrograms()) // the entries lead to the former TAP
+	n.set.cfg.Health.Set(portFailed, n.subject(), err, "network", n.name)
 	n.tap = tap
 	n.mu.Unlock()
 	n.set.mu.Lock()
