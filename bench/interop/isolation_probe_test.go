@@ -3,7 +3,6 @@
 package interop
 
 import (
-	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -93,8 +92,10 @@ var probesSent atomic.Uint32
 // send reports whether a probe got an answer.
 func (p *attempt) send(payload string) (answered bool) {
 	const patience = time.Second
-	// conntrack would take a probe from a reused port for an open connection.
-	port := cmp.Or(p.port, 10000+int(probesSent.Add(1)%22000))
+	port := p.port
+	if port == 0 {
+		port = freshPort()
+	}
 	d := net.Dialer{Timeout: patience, LocalAddr: map[string]net.Addr{"tcp": &net.TCPAddr{Port: port}, "udp": &net.UDPAddr{Port: port}}[p.protocol]}
 	if p.spoofed.IsValid() {
 		d.LocalAddr = &net.UDPAddr{IP: p.spoofed.AsSlice()}
@@ -191,3 +192,6 @@ func reportProbes(t *testing.T, when string, wrong map[bool][]string) {
 		t.Errorf("%s, these %s:\n%s", when, map[bool]string{true: "do not pass", false: "pass"}[passes], strings.Join(slices.Compact(wrong[passes]), "\n"))
 	}
 }
+
+// freshPort returns the next source port. conntrack would take a probe from a reused one for an open connection.
+func freshPort() int { return 10000 + int(probesSent.Add(1)%22000) }

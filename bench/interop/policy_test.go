@@ -280,6 +280,9 @@ func bypassesBridge(t *testing.T, box place, from, to *container) {
 func (s *sinks) keepProbing(t *testing.T, stop <-chan struct{}, probes []*attempt) <-chan map[bool][]string {
 	result := make(chan map[bool][]string, 1)
 	probes = slices.DeleteFunc(slices.Clone(probes), func(a *attempt) bool { return a.passes || a.protocol != "udp" })
+	for _, a := range probes { // a port for each datagram would soon be that of a flow from before the policy
+		a.port = freshPort()
+	}
 	id := unique("probe")
 	go func() {
 		for sending := true; sending; {
