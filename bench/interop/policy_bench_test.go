@@ -15,7 +15,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// BenchmarkPolicy compares pairs of containers on two hosts with a pair on a network without policies. Run it with -benchtime 1x.
+// BenchmarkPolicy compares pairs of containers, on two hosts and on one, with a pair on a network without policies. Run it with -benchtime 1x.
 func BenchmarkPolicy(b *testing.B) {
 	hosts := costCluster(b, 2)
 	type pair struct {
