@@ -62,6 +62,14 @@ type Field struct {
 	Offset, Size uint32 // bytes
 }
 
+// Network is a field of the IP or ARP header.
+func Network(offset, size uint32) Field { return Field{expr.PayloadBaseNetworkHeader, offset, size} }
+
+// Transport is a field of the header behind the IP header.
+func Transport(offset, size uint32) Field {
+	return Field{expr.PayloadBaseTransportHeader, offset, size}
+}
+
 // Source is the source address in the IP header of a's family.
 func Source(a netip.Addr) Field {
 	if a.Is4() {

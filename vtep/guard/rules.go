@@ -26,14 +26,6 @@ func link(offset, size uint32) nft.Field {
 	return nft.Field{Base: expr.PayloadBaseLLHeader, Offset: offset, Size: size}
 }
 
-func network(offset, size uint32) nft.Field {
-	return nft.Field{Base: expr.PayloadBaseNetworkHeader, Offset: offset, Size: size}
-}
-
-func transport(offset, size uint32) nft.Field {
-	return nft.Field{Base: expr.PayloadBaseTransportHeader, Offset: offset, Size: size}
-}
-
 // writer adds the rules of one port.
 type writer struct {
 	*Port
@@ -76,11 +68,11 @@ func (w *writer) ipv4() {
 
 // arp accepts a probe, which has no sender address (RFC 5227, section 1.1). The owner of the address will answer it.
 func (w *writer) arp() {
-	arp, sender, unspecified := etherType(header.EtherTypeARP), network(arpSenderIP, 4), make([]byte, 4)
-	w.drop(forward.ProtocolRefused, arp, nft.Not(network(arpKind, 6).Is(0, 1, 8, 0, 6, 4))) // IPv4 over Ethernet (RFC 826)
-	w.drop(forward.ARPSpoofed, arp, noneOf(network(arpSenderMAC, 6), w.macs...))
+	arp, sender, unspecified := etherType(header.EtherTypeARP), nft.Network(arpSenderIP, 4), make([]byte, 4)
+	w.drop(forward.ProtocolRefused, arp, nft.Not(nft.Network(arpKind, 6).Is(0, 1, 8, 0, 6, 4))) // IPv4 over Ethernet (RFC 826)
+	w.drop(forward.ARPSpoofed, arp, noneOf(nft.Network(arpSenderMAC, 6), w.macs...))
 	w.dropForeign(forward.ARPSpoofed, arp, sender, append(w.addresses(netip.Addr.Is4), unspecified))
-	w.drop(forward.ARPSpoofed, arp, sender.Is(unspecified...), nft.Not(network(arpOperation, 2).Is(nft.U16(header.ARPRequest)...)))
+	w.drop(forward.ARPSpoofed, arp, sender.Is(unspecified...), nft.Not(nft.Network(arpOperation, 2).Is(nft.U16(header.ARPRequest)...)))
 }
 
 func (w *writer) ipv6() {
@@ -89,7 +81,7 @@ func (w *writer) ipv6() {
 	for _, m := range w.macs {
 		own = append(own, linkLocal(addr.MAC(m)))
 	}
-	icmp, icmpType := nft.Protocol(unix.IPPROTO_ICMPV6), transport(0, 1)
+	icmp, icmpType := nft.Protocol(unix.IPPROTO_ICMPV6), nft.Transport(0, 1)
 	message := func(kind uint8) []expr.Any { return slices.Concat(ipv6, icmp, icmpType.Is(kind)) }
 	w.dropForeign(forward.SourceIPSpoofed, ipv6, source, append(own, unspecified))
 	w.drop(forward.SourceIPSpoofed, ipv6, source.Is(unspecified...), nft.Not(icmp))
@@ -100,7 +92,7 @@ func (w *writer) ipv6() {
 	w.rules.Add("", ipv6, nft.Not(icmp), nft.Verdict(expr.VerdictAccept))
 	w.drop(forward.RogueRouter, message(header.ICMPv6RouterAdv))
 	w.drop(forward.RogueRouter, message(header.ICMPv6Redirect))
-	w.dropForeign(forward.NDSpoofed, message(header.ICMPv6NeighborAdv), transport(ndTarget, 16), own)
+	w.dropForeign(forward.NDSpoofed, message(header.ICMPv6NeighborAdv), nft.Transport(ndTarget, 16), own)
 	w.options(message(header.ICMPv6RouterSol), header.NDRouterSolLen)
 	w.options(message(header.ICMPv6NeighborSol), header.NDNeighborLen)
 	w.options(message(header.ICMPv6NeighborAdv), header.NDNeighborLen)
@@ -129,14 +121,14 @@ func (w *writer) dropForeign(reason forward.DropReason, match []expr.Any, f nft.
 // options allows a neighbour discovery message one option of 8 bytes behind its fixed part. A link-layer address in it must
 // be the sender's. A message in fragments, or behind extension headers, has another length and is dropped.
 func (w *writer) options(message []expr.Any, fixed uint32) {
-	length, option := network(ipv6PayloadLen, 2), transport(fixed, 2)
+	length, option := nft.Network(ipv6PayloadLen, 2), nft.Transport(fixed, 2)
 	plain, one := nft.U16(uint16(fixed)), nft.U16(uint16(fixed+header.NDLinkAddrLen))
 	w.drop(forward.NDSpoofed, message, noneOf(length, plain, one))
-	w.drop(forward.NDSpoofed, message, nft.Not(network(ipv6Proto, 1).Is(unix.IPPROTO_ICMPV6)))
+	w.drop(forward.NDSpoofed, message, nft.Not(nft.Network(ipv6Proto, 1).Is(unix.IPPROTO_ICMPV6)))
 	linkOptions := [][]byte{{header.NDOptionSourceLinkAddr, 1}, {header.NDOptionTargetLinkAddr, 1}}
 	w.drop(forward.NDSpoofed, message, length.Is(one...), noneOf(option, append(linkOptions, []byte{header.NDOptionNonce, 1})...))
 	for _, o := range linkOptions {
-		w.drop(forward.NDSpoofed, message, length.Is(one...), option.Is(o...), noneOf(transport(fixed+2, 6), w.macs...))
+		w.drop(forward.NDSpoofed, message, length.Is(one...), option.Is(o...), noneOf(nft.Transport(fixed+2, 6), w.macs...))
 	}
 }
 

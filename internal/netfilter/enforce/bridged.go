@@ -47,16 +47,8 @@ type Bridge struct {
 var (
 	tcp      = nft.Protocol(unix.IPPROTO_TCP)
 	notrack  = []expr.Any{&expr.Notrack{}}
-	icmpType = transport(0, 1)
+	icmpType = nft.Transport(0, 1)
 )
-
-func network(offset, size uint32) nft.Field {
-	return nft.Field{Base: expr.PayloadBaseNetworkHeader, Offset: offset, Size: size}
-}
-
-func transport(offset, size uint32) nft.Field {
-	return nft.Field{Base: expr.PayloadBaseTransportHeader, Offset: offset, Size: size}
-}
 
 func native(n uint32) []byte { return binary.NativeEndian.AppendUint32(nil, n) }
 
@@ -79,7 +71,7 @@ func ifname(key expr.MetaKey) []expr.Any { return []expr.Any{&expr.Meta{Key: key
 func tcpFlags(want byte) []expr.Any { return tcpBits(syn|ack, want) }
 
 func tcpBits(mask, want byte) []expr.Any {
-	return slices.Concat(tcp, nft.Masked(transport(13, 1).Load(), []byte{mask}, []byte{want}))
+	return slices.Concat(tcp, nft.Masked(nft.Transport(13, 1).Load(), []byte{mask}, []byte{want}))
 }
 
 func portSet(name string) nftables.Set {

@@ -35,9 +35,9 @@ func pairOp(f family, op uint32) []expr.Any {
 // pairKey loads the pair of a packet, whose source and destination port are at an offset in its transport header.
 func pairKey(toServer bool, source, destination nft.Field, ports uint32) []expr.Any {
 	if toServer {
-		return concat(source.Load(), destination.Load(), transport(ports+2, 2).Load())
+		return concat(source.Load(), destination.Load(), nft.Transport(ports+2, 2).Load())
 	}
-	return concat(destination.Load(), source.Load(), transport(ports, 2).Load())
+	return concat(destination.Load(), source.Load(), nft.Transport(ports, 2).Load())
 }
 
 func segmentKey(f family, toServer bool) []expr.Any {
@@ -87,9 +87,9 @@ func (b *builder) pairs(subnets []netip.Prefix) (out pairRules) {
 // reassembled packet would keep the mark.
 func whole(f family) []expr.Any {
 	if f.Is4() {
-		return nft.Masked(network(6, 2).Load(), nft.U16(0x3fff), nft.U16(0))
+		return nft.Masked(nft.Network(6, 2).Load(), nft.U16(0x3fff), nft.U16(0))
 	}
-	return network(6, 1).Is(unix.IPPROTO_TCP)
+	return nft.Network(6, 1).Is(unix.IPPROTO_TCP)
 }
 
 // quoted loads the pair of the TCP segment that an ICMP error quotes. The error's destination stands for that segment's source, so an
@@ -98,13 +98,13 @@ func quoted(f family, toServer bool) []expr.Any {
 	const ip, tcp4, tcp6 = 8, 8 + 20, 8 + 40 // offsets of the quoted headers
 	const unreachable, unreachable6, tooBig6 = 3, 1, 2
 	destination := nft.Destination(f.Addr)
-	peer := transport(ip+destination.Offset, destination.Size)
+	peer := nft.Transport(ip+destination.Offset, destination.Size)
 	if f.Is4() {
 		return slices.Concat(nft.Protocol(unix.IPPROTO_ICMP), icmpType.Is(unreachable),
-			transport(ip, 1).Is(0x45), transport(ip+9, 1).Is(unix.IPPROTO_TCP), pairKey(toServer, destination, peer, tcp4))
+			nft.Transport(ip, 1).Is(0x45), nft.Transport(ip+9, 1).Is(unix.IPPROTO_TCP), pairKey(toServer, destination, peer, tcp4))
 	}
 	return slices.Concat(nft.Protocol(unix.IPPROTO_ICMPV6), between(icmpType, []byte{unreachable6}, []byte{tooBig6}),
-		transport(ip+6, 1).Is(unix.IPPROTO_TCP), pairKey(toServer, destination, peer, tcp6))
+		nft.Transport(ip+6, 1).Is(unix.IPPROTO_TCP), pairKey(toServer, destination, peer, tcp6))
 }
 
 // ForgetPairs deletes the pairs that have one of the addresses from a table of Bridged.
