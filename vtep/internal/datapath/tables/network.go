@@ -77,7 +77,7 @@ func (t *Tables) NewNetwork(fwd *forward.Network, own []netip.Addr) *Network {
 	return n
 }
 
-// Encrypted reports whether the network is. It is false for nil.
+// Encrypted reports whether the network is encrypted. It is false for nil.
 func (n *Network) Encrypted() bool { return n != nil && n.fwd.Sealed }
 
 // Enable writes all entries of the network, or changes its target.
