@@ -64,6 +64,14 @@ func (p *Packet) ipHeaderLen() int {
 	return 20
 }
 
+// lengthAt returns the offset of the length in the IP header.
+func (p *Packet) lengthAt() int {
+	if p.Dst.Is4() {
+		return 2
+	}
+	return 4
+}
+
 // payloadDepends classifies a payload expression.
 func payloadDepends(a nft.Attrs, p *Packet) Depends {
 	at := int(a.Get(unix.NFTA_PAYLOAD_OFFSET).Number())

@@ -7,6 +7,8 @@
 //   - ruleset.go: tables, chains, and the walk through them
 //   - packet.go: the packet, as bits that may be unknown
 //   - statement.go: what rules do to it
+//   - metadata.go: its mark, and chains whose order is unknown
+//   - conntrack.go: its conntrack state, as each chain sees it
 //   - nftables.go, expr.go, set.go: reading and evaluating nftables
 //   - legacy.go, xtables.go, u32.go: reading iptables-legacy; the matches and targets of both kinds of iptables
 //   - dump.go: the kernel's answers, from which a Ruleset can be saved and loaded

@@ -76,29 +76,14 @@ func (r *Ruleset) compile(t *Table, name string, a nft.Attrs) step {
 		}
 		return r.meta(a)
 	case "ct":
-		if a.Get(unix.NFTA_CT_DREG) == nil {
-			return always(yes)
-		}
-		return load(unix.NFTA_CT_DREG, func(e *evaluation) value { return e.conntrack(number(unix.NFTA_CT_KEY)) })
+		return ct(a)
 	case "fib":
 		return load(unix.NFTA_FIB_DREG, func(e *evaluation) value { return e.fib(number(unix.NFTA_FIB_RESULT), number(unix.NFTA_FIB_FLAGS)) })
 	case "payload":
 		if a.Get(unix.NFTA_PAYLOAD_DREG) == nil {
 			return opaque()
 		}
-		return load(unix.NFTA_PAYLOAD_DREG, func(e *evaluation) (header value) {
-			e.depends |= payloadDepends(a, &e.Packet)
-			switch number(unix.NFTA_PAYLOAD_BASE) {
-			case unix.NFT_PAYLOAD_NETWORK_HEADER:
-				lengthAt := map[bool]int{true: 2, false: 4}[e.Packet.Dst.Is4()]
-				header, e.rule.Sized = e.Packet.whole(), e.rule.Sized || number(unix.NFTA_PAYLOAD_OFFSET) == lengthAt
-			case unix.NFT_PAYLOAD_TRANSPORT_HEADER:
-				header = e.Packet.transport()
-			case baseInner:
-				header = exact([]byte(e.Packet.Payload)...)
-			}
-			return header.slice(number(unix.NFTA_PAYLOAD_OFFSET), number(unix.NFTA_PAYLOAD_LEN))
-		})
+		return payload(a)
 	case "immediate":
 		if number(unix.NFTA_IMMEDIATE_DREG) == unix.NFT_REG_VERDICT {
 			return decide(verdictOf(a.Get(unix.NFTA_IMMEDIATE_DATA)))
@@ -161,6 +146,30 @@ func (r *Ruleset) compile(t *Table, name string, a nft.Attrs) step {
 	return func(e *evaluation) truth { e.depends |= depends; return min(unknown, forget(e)) }
 }
 
+// payload loads bytes of the packet. The kernel leaves the rule if the packet is too short for that.
+func payload(a nft.Attrs) step {
+	offset, length := int(a.Get(unix.NFTA_PAYLOAD_OFFSET).Number()), int(a.Get(unix.NFTA_PAYLOAD_LEN).Number())
+	return func(e *evaluation) truth {
+		p := &e.Packet
+		e.depends |= payloadDepends(a, p)
+		var known value
+		switch a.Get(unix.NFTA_PAYLOAD_BASE).Number() {
+		case unix.NFT_PAYLOAD_NETWORK_HEADER:
+			known = p.whole()
+			e.rule.Sized = e.rule.Sized || offset == p.lengthAt()
+		case unix.NFT_PAYLOAD_TRANSPORT_HEADER:
+			known = p.transport()
+		case baseInner:
+			known = exact([]byte(p.Payload)...)
+		}
+		e.store(a.Get(unix.NFTA_PAYLOAD_DREG), known.slice(offset, length))
+		if offset+length > len(known) {
+			return unknown
+		}
+		return yes
+	}
+}
+
 func (e *evaluation) compare(v value, op int, with []byte) truth {
 	switch {
 	case op == unix.NFT_CMP_LTE, op == unix.NFT_CMP_GT:
@@ -184,11 +193,15 @@ func (r *Ruleset) meta(a nft.Attrs) step {
 		r.dump.readIndexes()
 	}
 	return func(e *evaluation) truth {
-		e.store(to, r.metaValue(&e.Packet, key))
+		v := r.metaValue(&e.Packet, key)
+		e.store(to, v)
 		e.device = key == unix.NFT_META_IIFNAME || key == unix.NFT_META_OIFNAME
 		e.rule.Random = e.rule.Random || key == unix.NFT_META_PRANDOM
 		if metaTime <= key && key <= metaHour {
 			e.depends |= OnState
+		}
+		if v == nil && key != unix.NFT_META_MARK { // the packet may lack it, such as a socket's owner, and the kernel then leaves the rule
+			return unknown
 		}
 		return yes
 	}
@@ -220,22 +233,6 @@ func (r *Ruleset) metaValue(p *Packet, key uint64) value {
 		return map[int]value{32: exact(unix.NFPROTO_IPV4), 128: exact(unix.NFPROTO_IPV6)}[p.Dst.BitLen()]
 	case unix.NFT_META_PROTOCOL:
 		return map[int]value{32: portValue(unix.ETH_P_IP), 128: portValue(unix.ETH_P_IPV6)}[p.Dst.BitLen()]
-	}
-	return nil
-}
-
-func (e *evaluation) conntrack(key int) value {
-	switch p := &e.Packet; {
-	case key == unix.NFT_CT_STATE:
-		return exact(native(uint32(e.state()))...)
-	case key == unix.NFT_CT_DIRECTION && p.Reply:
-		return exact(1)
-	case key == unix.NFT_CT_DIRECTION:
-		return exact(0)
-	case key == unix.NFT_CT_STATUS && p.DNAT: // the only bit that is known
-		return value(nil).masked(native(^uint32(nft.StatusDNAT)), native(nft.StatusDNAT))
-	case key == unix.NFT_CT_STATUS:
-		return value(nil).masked(native(^uint32(nft.StatusDNAT)), nil)
 	}
 	return nil
 }

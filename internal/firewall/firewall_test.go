@@ -26,3 +26,18 @@ func FuzzLegacy(f *testing.F) {
 		}
 	})
 }
+
+func TestChainAtDevicePrefix(t *testing.T) {
+	attribute := func(kind uint16, value string) string {
+		header := binary.NativeEndian.AppendUint16(nil, uint16(unix.SizeofNlAttr+len(value)))
+		return string(binary.NativeEndian.AppendUint16(header, kind)) + value
+	}
+	const attrDeviceName = 1
+	hook := attribute(attrHookDevices, attribute(attrDeviceName, "wg0\x00")+attribute(attrDevicePrefix, "eth\x00"))
+	c := &Chain{devices: devicesOf([]byte(hook))}
+	for device, want := range map[string]bool{"wg0": true, "wg01": false, "eth1": true, "veth1": false} {
+		if got := c.isAt(device); got != want {
+			t.Errorf("a chain at %q sees %s: %v", c.devices, device, got)
+		}
+	}
+}

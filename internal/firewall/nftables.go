@@ -4,12 +4,15 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/userdata"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/nft"
 )
 
 // Attributes of include/uapi/linux/netfilter/nf_tables.h that package unix lacks.
 const (
-	attrHookDevices = 4
-	attrKeyEnd      = 10
+	attrHookDevices  = 4
+	attrDevicePrefix = 2
+	attrKeyEnd       = 10
 )
 
 func (r *Ruleset) readNftables(want func(*Chain) bool) error {
@@ -61,12 +64,22 @@ func baseChains(d *dump, family nftables.TableFamily) (out []*Chain, err error) 
 		if family == nftables.TableFamilyNetdev {
 			c.Hook += ingress
 		}
-		for _, device := range hook.Get(attrHookDevices).All() {
-			c.devices = append(c.devices, device.Text())
-		}
+		c.devices = devicesOf(hook)
 		out = append(out, c)
 	}
 	return out, err
+}
+
+// devicesOf returns the devices of an ingress or egress hook.
+func devicesOf(hook nft.Attrs) (names []string) {
+	for kind, device := range hook.Get(attrHookDevices).All() {
+		name := device.Text()
+		if kind == attrDevicePrefix {
+			name += "*"
+		}
+		names = append(names, name)
+	}
+	return names
 }
 
 // readTable decodes the rules itself. The library leaves out expressions that it does not know, which changes their meaning.

@@ -45,8 +45,8 @@ type Packet struct {
 	// then unknown.
 	Lasting bool
 
-	mark value
-	to   netip.AddrPort // the DNAT that conntrack applies
+	metadata
+	to netip.AddrPort // the DNAT that conntrack applies
 }
 
 // Answer returns the reply to p.
@@ -142,6 +142,16 @@ func (v value) within(first, last []byte) truth {
 		return yes
 	}
 	return unknown
+}
+
+// or returns the bits that v and o share. The others become unknown.
+func (v value) or(o value) value {
+	out := o.slice(0, len(v))
+	for i := range out {
+		known := v[i].known & out[i].known &^ (v[i].bits ^ out[i].bits)
+		out[i] = octet{v[i].bits & known, known}
+	}
+	return out
 }
 
 // masked returns v & mask ^ xor.

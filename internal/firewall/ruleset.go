@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
@@ -49,7 +50,7 @@ type Chain struct {
 
 	priority int32
 	drops    bool     // by its policy
-	devices  []string // of ingress and egress
+	devices  []string // of ingress and egress; a trailing * stands for any rest
 }
 
 // DropsByPolicy reports whether the chain drops what no rule accepts.
@@ -58,6 +59,14 @@ func (c *Chain) DropsByPolicy() bool { return c.drops }
 // Sees reports whether the chain's family has packets to an address, which may be unknown.
 func (c *Chain) Sees(a netip.Addr) bool {
 	return !(c.Table.Family == nftables.TableFamilyIPv4 && a.Is6() || c.Table.Family == nftables.TableFamilyIPv6 && a.Is4())
+}
+
+// isAt reports whether a chain of ingress or egress is attached to a device.
+func (c *Chain) isAt(device string) bool {
+	return slices.ContainsFunc(c.devices, func(name string) bool {
+		prefix, wildcard := strings.CutSuffix(name, "*")
+		return name == device || wildcard && strings.HasPrefix(device, prefix)
+	})
 }
 
 // before reports whether the chain sees packets ahead of conntrack or DNAT, which run at a packet's first hook.
@@ -172,7 +181,7 @@ type Jump struct {
 	To string
 }
 
-// Jumps returns the jumps that a packet takes for certain from a base chain, in their order.
+// Jumps returns the jumps that a packet takes for certain from a base chain, in their order, unless a verdict comes first.
 func (c *Chain) Jumps(p Packet) []Jump {
 	w := newWalk(p)
 	w.enter(c)
@@ -215,8 +224,11 @@ type walk struct {
 	Result
 	base       *Chain
 	translated bool // at this hook
-	rules      int
-	jumps      []Jump
+	wrote      bool // a rule may have written the metadata
+	// mayHaveLeft is set while the walk is in rules that an earlier verdict may have let the packet skip.
+	mayHaveLeft bool
+	rules       int
+	jumps       []Jump
 }
 
 func newWalk(p Packet) *walk {
@@ -228,14 +240,30 @@ func newWalk(p Packet) *walk {
 
 func (w *walk) hook(r *Ruleset, hook Hook) {
 	w.translated = false
+	var tied []*Chain
 	for _, c := range r.Chains {
-		switch p := &w.Packet; {
-		case w.Dropped, c.Hook != hook, c.NAT && (w.translated || p.State != New):
-		case !c.Sees(p.Dst):
-		case hook == ingress && !slices.Contains(c.devices, p.In), hook == egress && !slices.Contains(c.devices, p.Out):
-		default:
-			w.enter(c)
+		if c.Hook != hook {
+			continue
 		}
+		if len(tied) > 0 && tied[0].priority != c.priority {
+			w.enterTied(tied)
+			tied = nil
+		}
+		tied = append(tied, c)
+	}
+	w.enterTied(tied)
+}
+
+// enterIfSeen enters a base chain, unless the kernel does not show it the packet.
+func (w *walk) enterIfSeen(c *Chain) {
+	p := &w.Packet
+	opensConnection := p.State == New && !p.untracked
+	switch {
+	case w.Dropped, !c.Sees(p.Dst):
+	case c.NAT && (w.translated || !opensConnection):
+	case c.Hook == ingress && !c.isAt(p.In), c.Hook == egress && !c.isAt(p.Out):
+	default:
+		w.enter(c)
 	}
 }
 
@@ -274,7 +302,10 @@ func (w *walk) enter(c *Chain) {
 
 // chain evaluates a chain. reached says how certain it is that the packet gets there.
 func (w *walk) chain(name string, reached truth, depth int) (out outcomes) {
+	callerMayHaveLeft := w.mayHaveLeft
+	defer func() { w.mayHaveLeft = callerMayHaveLeft }()
 	for i, r := range w.base.Table.chains[name] {
+		w.mayHaveLeft = callerMayHaveLeft || out.accept != nil || out.returns
 		e := &evaluation{walk: w, holds: yes, reached: reached, rule: Rule{Base: w.base, Chain: name, Number: i + 1, Comment: r.comment}}
 		if w.rules++; w.rules > maxRules || depth > maxJumps {
 			return outcomes{accept: &e.rule, drop: &e.rule}
@@ -355,7 +386,7 @@ func (e *evaluation) take(v verdict, depth int) (o outcomes, continues bool) {
 	case unix.NFT_RETURN:
 		o.returns = true
 	case unix.NFT_JUMP, unix.NFT_GOTO:
-		if e.certain() {
+		if e.holds == yes && e.reached == yes {
 			e.jumps = append(e.jumps, Jump{e.rule, v.chain})
 		}
 		if o = e.chain(v.chain, min(e.holds, e.reached), depth+1); v.code == unix.NFT_JUMP {

@@ -6,7 +6,6 @@ import (
 	"net/netip"
 	"strings"
 
-	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/internal/nft"
@@ -26,27 +25,8 @@ func opaque() step { return decide(verdict{code: codeAccept}, verdict{code: code
 // byChance matches some packets and not others.
 func byChance(e *evaluation) truth { e.rule.Random = true; return unknown }
 
-func (e *evaluation) certain() bool { return e.holds == yes && e.reached == yes }
-
-func notrack(e *evaluation) truth {
-	if e.certain() {
-		e.Packet.State = Untracked
-	}
-	return yes
-}
-
-func (e *evaluation) setMark(v value) truth {
-	v = v.slice(0, 4)
-	if !e.certain() { // the bits that differ become unknown
-		e.decides()
-		for i, old := range e.Packet.mark.slice(0, 4) {
-			known := v[i].known & old.known &^ (v[i].bits ^ old.bits)
-			v[i] = octet{old.bits & known, known}
-		}
-	}
-	e.Packet.mark = v
-	return yes
-}
+// certain reports whether the packet gets to the rule and matches it.
+func (e *evaluation) certain() bool { return e.holds == yes && e.reached == yes && !e.mayHaveLeft }
 
 // clamp counts under unknown matches too, because such rules often select by the old MSS.
 func (e *evaluation) clamp(mss int) truth {
@@ -77,15 +57,6 @@ func snat(flags uint32) step {
 		e.SNAT, e.RandomPorts, e.translated = &e.rule, flags&unix.NF_NAT_RANGE_PROTO_RANDOM_ALL != 0, true
 		return decide(verdict{code: codeAccept})(e)
 	}
-}
-
-// state returns the conntrack state that this chain sees.
-func (e *evaluation) state() State {
-	if e.base.before(*nftables.ChainPriorityConntrack) && e.Packet.State != Untracked {
-		return Invalid
-	}
-	e.meant = e.meant || e.Packet.State == Established
-	return e.Packet.State
 }
 
 // isDevice compares a device with a name, which is a prefix unless it ends in a zero.

@@ -58,7 +58,7 @@ func match(name string, revision int, i info) step {
 		case name == "pkttype":
 			return truthOf(i.u32(0) == unix.PACKET_HOST).unless(i.u32(4) != 0)
 		case name == "state":
-			return truthOf(State(i.u32(0))&e.state() != 0)
+			return e.hasState(State(i.u32(0)))
 		case name == "conntrack" && revision >= 2:
 			return i.conntrack(e)
 		case revision != 1:
@@ -112,13 +112,18 @@ func (i info) conntrack(e *evaluation) truth {
 	if i.u16(flagsAt)&byState == 0 {
 		return others
 	}
-	state := uint16(e.state())
-	if State(state) == Untracked {
-		state = untracked
-	} else if e.Packet.DNAT {
-		state |= dnat
+	mask := i.u16(statesAt)
+	wanted := State(mask) & (Invalid | Established | Related | New)
+	if mask&untracked != 0 {
+		wanted |= Untracked
 	}
-	is := max(truthOf(i.u16(statesAt)&state != 0), min(unknown, truthOf(i.u16(statesAt)&snat != 0)))
+	is := e.hasState(wanted)
+	if mask&dnat != 0 && e.Packet.DNAT {
+		is = max(is, e.hasEntry())
+	}
+	if mask&snat != 0 {
+		is = max(is, min(unknown, e.hasEntry()))
+	}
 	return min(others, is.unless(i.u16(invertAt)&byState != 0))
 }
 
@@ -156,6 +161,7 @@ func target(name string, i info) step {
 			if name == "NOTRACK" || i.u16(0)&1 != 0 {
 				return notrack(e)
 			}
+			return setZone(e)
 		case "LOG", "NFLOG", "TRACE", "AUDIT", "CHECKSUM", "CLASSIFY", "DSCP", "TOS", "SET", "TEE", "SECMARK", "CONNSECMARK":
 		default:
 			return opaque()(e)
