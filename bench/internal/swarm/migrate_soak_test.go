@@ -11,6 +11,8 @@ import (
 )
 
 // TestMigrateUnderLoad compares a migration and its rollbacks with a forced update of the same services.
+//
+//test:docker
 func TestMigrateUnderLoad(t *testing.T) {
 	s := newShop(t, 3)
 	h1, h2 := s.hosts[0], s.hosts[1]
@@ -46,6 +48,8 @@ func TestMigrateUnderLoad(t *testing.T) {
 }
 
 // TestMigrateObstacles starts from a Swarm whose large responses hang, with all that a migration cannot simply update.
+//
+//test:docker
 func TestMigrateObstacles(t *testing.T) {
 	s := newShop(t, 2)
 	h1, h2 := s.hosts[0], s.hosts[1]
@@ -79,7 +83,7 @@ func TestMigrateObstacles(t *testing.T) {
 	t.Log("a service listens only on its old address")
 	s.docker(create+"--name bound --endpoint-mode dnsrr --label traefik.http.services.x.loadbalancer.server.port=80 shop busybox sh -c '%s'",
 		`exec busybox httpd -f -p $(busybox ip -o address | busybox grep -oE "10\.0\.[0-9.]+/" | busybox tr -d /):80`)
-	h1.sh("docker run -d --name near --network edge --network-alias tool shop busybox httpd -f -h /www")
+	h1.sh("docker run -d --name near shop busybox httpd -f -h /www; docker network connect --alias tool edge near")
 	far := h2.sh("docker run -d --network edge shop busybox sleep 1d")[:12]
 	s.migration(h1, "--yes --timeout 30s", "1", "the container "+far+" would lose its servers", "The job once stays")
 	h2.sh("docker network connect edge-overlayd %s", far)

@@ -73,15 +73,21 @@ func (s shop) isAsBefore(specs string) {
 	s.hosts[0].until("[ -z \"$(docker network ls -q --filter name=-overlayd)\" ]")
 }
 
-// TestMigrate moves one network with a service and a container to overlayd and back, on one host.
+// TestMigrate moves one network with a service and two containers to overlayd and back, on one host.
+//
+//test:docker
 func TestMigrate(t *testing.T) {
 	s := newShop(t, 1)
 	h := s.hosts[0]
 	s.migration(h, "--yes edge", "1", "overlayctl docker setup", "nothing was changed")
 	s.setUpAll()
 	s.deployStack("shop")
-	h.sh("docker run -d --name client --network edge shop busybox sleep 1d")
-	const request = "docker exec client busybox wget -qO /dev/null http://web/large"
+	const (
+		run     = "docker run -d --stop-timeout 0 --name %s --network %s shop busybox sleep 1d"
+		request = "for c in created connected; do docker exec $c busybox wget -qO /dev/null http://web/large; done"
+	)
+	h.sh(run, "created", "edge")
+	h.sh(run+"; docker network connect edge connected", "connected", "bridge")
 	h.until(request)
 	s.converged()
 	original := s.specs()
@@ -90,9 +96,13 @@ func TestMigrate(t *testing.T) {
 	s.isAsBefore(original)
 
 	s.killAt(h, "edge", "Attaching shop_web")
-	s.migration(h, "--yes edge", "0", "All tasks answer on edge-overlayd", "traefik.docker.network: edge-overlayd")
-	s.docker("network rm edge") // it fails while anything uses the network
+	s.migration(h, "--yes edge", "0", "All tasks answer on edge-overlayd", "traefik.docker.network: edge-overlayd",
+		"The container created was created on edge")
 	h.sh(request)
+	h.sh("docker rm -f created; "+run, "created", "edge-overlayd") // as the warning says
+	s.docker("network rm edge")                                    // it fails while anything uses the network
+	h.sh("docker restart created connected")
+	h.until(request)
 	s.redeployChangesNothing("edge")
 
 	s.migration(h, "--yes --rollback", "0", "Created the network edge.")

@@ -11,7 +11,10 @@ type Node struct {
 	Spec        struct{ Role string } // the desired one: "manager" or "worker"
 	Description struct {
 		Hostname string
-		Engine   struct{ Plugins []struct{ Name string } }
+		Engine   struct {
+			EngineVersion string
+			Plugins       []struct{ Name string }
+		}
 	}
 	Status        struct{ State, Addr string }
 	ManagerStatus struct {

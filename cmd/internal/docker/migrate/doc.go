@@ -5,6 +5,7 @@
 //
 //	snapshot.go   reads the Swarm and the cluster
 //	service.go    a service and its tasks, and when they have converged
+//	container.go  a container of `docker run`, and what keeps it on a network
 //	plan.go       the steps and their order, with the rules in:
 //	  networks.go   the twin of a network, and its subnet
 //	  spec.go       edits of a service's raw JSON

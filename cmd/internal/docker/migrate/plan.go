@@ -301,10 +301,14 @@ func (p *planner) planCleanup() {
 	for i, m := range p.moves {
 		kept := !p.RerunJobs && slices.ContainsFunc(p.affected, func(s *service) bool { return s.job() && s.uses(m.from.ID) })
 		for _, c := range p.containers {
-			if c.on(m.from.Name) && c.local {
-				disconnect = append(disconnect, Step{Name: c.name, Group: i, container: c, move: &m})
+			if !c.on(m.from.Name) {
+				continue
 			}
-			kept = kept || c.on(m.from.Name) && !c.local
+			if !c.local || c.needs(&m.from) {
+				kept = true
+				continue
+			}
+			disconnect = append(disconnect, Step{Name: c.name, Group: i, container: c, move: &m})
 		}
 		if p.Rollback && !kept {
 			remove = append(remove, Step{Name: m.from.Name, move: &m})

@@ -122,20 +122,6 @@ func (p *planner) findWarnings() {
 	}
 }
 
-func (p *planner) warnOfContainer(c *container, m *move) {
-	switch {
-	case c.local, !c.on(m.from.Name):
-	case !c.on(m.to.Name):
-		p.warn("The container %s runs on %s. The migration waits until you run `%s` there.", c.name, c.host, connectCommand(c, m))
-	default:
-		p.warn("The container %s stays on %s too. Afterwards, run `docker network disconnect %[2]s %[1]s` on %[3]s.", c.name, m.from.Name, c.host)
-	}
-}
-
-func connectCommand(c *container, m *move) string {
-	return "docker network connect " + m.to.Name + " " + c.name
-}
-
 // mention returns a reference to a network that the migration does not rewrite, or "". A network often has the name of a service,
 // so its bare name counts only on a line that also says "network".
 func (p *planner) mention(s *spec, n *dockerapi.Network) string {

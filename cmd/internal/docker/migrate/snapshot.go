@@ -67,19 +67,11 @@ type config struct {
 	}
 }
 
-// container is a running container of `docker run` on attachable networks.
-type container struct {
-	id, name string
-	host     string // the name of its node
-	local    bool
-	networks map[string]dockerapi.Endpoint // by name; the settings are known only if it is local
-}
-
-func (c *container) on(network string) bool { _, is := c.networks[network]; return is }
-
 // inspection is a container in the API of its engine.
 type inspection struct {
 	Name            string
+	Config          struct{ Labels map[string]string }
+	HostConfig      struct{ NetworkMode string }
 	NetworkSettings struct {
 		SandboxKey string
 		Networks   map[string]dockerapi.Endpoint
@@ -157,8 +149,9 @@ func (m *Migration) readContainers(ctx context.Context, s *snapshot, attachments
 	for _, n := range s.networks {
 		names[n.ID] = n.Name
 	}
+	engines := map[string]string{} // versions, by node
 	for _, n := range s.nodes {
-		names[n.ID] = n.Description.Hostname
+		names[n.ID], engines[n.ID] = n.Description.Hostname, n.Description.Engine.EngineVersion
 	}
 	for _, t := range attachments {
 		id := t.Spec.NetworkAttachmentSpec.ContainerID
@@ -166,7 +159,10 @@ func (m *Migration) readContainers(ctx context.Context, s *snapshot, attachments
 			continue
 		}
 		if found[id] == nil {
-			found[id] = &container{id: id, name: shortID(id), host: names[t.NodeID], local: t.NodeID == s.NodeID, networks: map[string]dockerapi.Endpoint{}}
+			found[id] = &container{
+				id: id, name: shortID(id), host: names[t.NodeID], engine: engines[t.NodeID], local: t.NodeID == s.NodeID,
+				networks: map[string]dockerapi.Endpoint{},
+			}
 		}
 		for _, at := range t.Spec.Networks {
 			found[id].networks[names[at.Target]] = dockerapi.Endpoint{}
@@ -182,6 +178,7 @@ func (m *Migration) readContainers(ctx context.Context, s *snapshot, attachments
 				return fmt.Errorf("inspect the container %s: %w", c.name, err)
 			}
 			c.name, c.networks = strings.TrimPrefix(details.Name, "/"), details.NetworkSettings.Networks
+			c.mode, c.project = details.HostConfig.NetworkMode, details.Config.Labels[composeProjectLabel]
 		}
 		s.containers = append(s.containers, c)
 	}
