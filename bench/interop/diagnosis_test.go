@@ -221,21 +221,18 @@ func (d *draw) compare() {
 }
 
 // TestDiagnosis measures doctor and explain. It deals the faults at random to clusters with and without Docker, and doctor has one
-// try for each. CI deals half of them. The soak deals each fault four times, with a new seed.
+// try for each. The soak deals each fault four times, with a new seed.
 //
 //test:alone
 func TestDiagnosis(t *testing.T) {
 	root(t)
-	const wards = 5
-	seed, rounds, healthyRuns := uint64(1), 1, 15 // the cluster is also healthy after each fault
+	const wards, healthyRuns = 5, 50
+	seed, rounds := uint64(1), 1
 	if os.Getenv(soakEnv) != "" {
-		seed, rounds, healthyRuns = rand.Uint64(), 4, 50
+		seed, rounds = rand.Uint64(), 4
 	}
 	deck := slices.Repeat(drawnFaults, rounds)
 	rand.New(rand.NewPCG(seed, 0)).Shuffle(len(deck), func(i, j int) { deck[i], deck[j] = deck[j], deck[i] })
-	if rounds == 1 { // the rules have table tests, and this test needs the machine to itself
-		deck = deck[:len(deck)/2]
-	}
 	var hands [wards][]drawn // the odd ones have Docker
 	for k, f := range deck {
 		if k %= wards; f.flags&inDocker != 0 {
@@ -270,8 +267,9 @@ func TestDiagnosis(t *testing.T) {
 		})
 	}
 	all.Wait()
-	if t.Logf("seed %d: the first finding is right in %d of %d draws", seed, right.Load(), draws.Load()); draws.Load()-right.Load() > max(1, draws.Load()/20) {
-		t.Error("more than one is wrong, and more than 5 %")
+	t.Logf("seed %d: the first finding is right in %d of %d draws", seed, right.Load(), draws.Load())
+	if 100*right.Load() < 95*draws.Load() {
+		t.Error("that is less than 95 %")
 	}
 	if rounds > 1 {
 		t.Run("twenty hosts", diagnoseMany)
