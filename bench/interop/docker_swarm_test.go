@@ -15,6 +15,8 @@ import (
 
 // TestSwarm runs services of a Swarm on a network of the cluster: tasks on three nodes find each other by the name of the service,
 // also when it is scaled, a node is drained and the leader of the Swarm is lost.
+//
+//test:docker
 func TestSwarm(t *testing.T) {
 	hosts := dockers(t, 3, nil)
 	all := []*member{hosts[0].member, hosts[1].member, hosts[2].member}
@@ -36,7 +38,14 @@ func TestSwarm(t *testing.T) {
 			return err == nil && strings.Contains(out, "blue "+h.Driver()+" local\nblue_settings null local\nblue_swarm overlayd/net:1 swarm"), out // as in docs/containers.md
 		})
 	}
-	hosts[1].docker("service", "create", "--detach", "--name", "web", "--network", services, "--replicas", "3",
+	// A node reports a new plugin within 20 s. The scheduler would give all tasks to the first one that does.
+	for _, h := range hosts {
+		settled(t, "the Swarm to know the plugin of "+h.host.Name(), func() (bool, string) {
+			out := h.docker("node", "inspect", "--format", "{{.Description.Engine.Plugins}}", "self")
+			return strings.Contains(out, "overlayd/net:1"), out
+		})
+	}
+	hosts[1].docker("service", "create", "--detach", "--no-resolve-image", "--name", "web", "--network", services, "--replicas", "3",
 		engine.Image, "busybox", "sh", "-c", "trap exit TERM; while :; do busybox sleep 1000 & wait; done")
 	found(t, hosts, 3)
 	hosts[0].docker("run", "--rm", "--network", services, engine.Image, "busybox", "ping", "-c", "1", "-W", "5", "tasks.web")
