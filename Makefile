@@ -3,8 +3,10 @@
 # Settings and their defaults, as in `make fuzz FUZZTIME=5m`:
 #   ARCH       architecture of the packages, the archive and the image: amd64 or arm64 (this machine's)
 #   IMAGE      image name (localhost/overlayd:latest)
-#   PKG        packages that make test, race and e2e run, as in PKG=./vtep/... (all)
+#   PKG        packages that make test, race, e2e and stock run, as in PKG=./vtep/... (all)
 #   RUN        pattern that selects their top-level tests (all)
+#   DOCKER     engine of all Docker tests: installed or newest (each test's own)
+#   DEBIAN     release whose kernel make stock boots: 12 or 13 (12)
 #   SEED       seed of the property tests; 0 picks a random one (1)
 #   BENCH      pattern that selects Go benchmarks (.)
 #   BENCHFLAGS more flags for overlayctl bench in make bench, such as --rounds 3
@@ -33,6 +35,7 @@ COSTTIME  ?= 300ms
 FUZZTIME  ?= 20s
 SEED      ?= 1
 RUN       ?= .
+DEBIAN    ?= 12
 FUZZ      ?= .
 SOAKTIME  ?= 600
 CHURN     ?= 300
@@ -55,9 +58,9 @@ PKG    ?= ./bench/... ./vtep/... ./controlplane/... ./cmd/... ./internal/... ./d
 # The packages that the race detector covers: all that the shipped programs are made of, except the benchmarks.
 RACE   := ^(cmd|controlplane|dataplane|internal|vtep)
 # Each test declares its tier and its needs in its own file: see .ci/runner/doc.go. With CI=true a skipped test is a failure.
-RUNNER  = RAPID_SEED=$(SEED) CGO_ENABLED=0 $(GO) run -trimpath ./.ci/runner $(if $(filter true,$(CI)),-strict) -race '$(RACE)' -run '$(value RUN)'
+RUNNER  = RAPID_SEED=$(SEED) CGO_ENABLED=0 $(GO) run -trimpath ./.ci/runner $(if $(filter true,$(CI)),-strict) -race '$(RACE)' -run '$(value RUN)' -docker '$(DOCKER)'
 # The build tags of all tiers.
-TAGS   := -tags=e2e,soak
+TAGS   := -tags=e2e,soak,stock
 # The import root of the .proto files.
 PROTO  := controlplane/api
 UNITS  := overlayd.service overlayd-routes.service
@@ -159,6 +162,13 @@ e2e: ## install Docker, Kubernetes and other programs, and run the end-to-end te
 	@.ci/deps
 	@$(RUNNER) -tiers race,e2e $(PKG)
 
+.PHONY: stock
+stock: ## run the tests that need IPVS, ESP or a bridge's conntrack on Debian's kernel, under qemu; DEBIAN=13 boots a newer one (root)
+	@$(need-root)
+	@.ci/deps
+	OVERLAYD_DEBIAN='$(DEBIAN)' OVERLAYD_DOCKER='$(DOCKER)' OVERLAYD_GUEST_RUN='$(value RUN)' OVERLAYD_GUEST_PACKAGES='$(PKG)' RAPID_SEED=$(SEED) \
+		CGO_ENABLED=0 $(GO) test -trimpath -tags e2e,soak -count 1 -v -timeout 90m -run '^TestDebianKernel$$' ./bench/interop
+
 .PHONY: bench
 bench: build ## compare containers on overlayd and on the kernel's VXLAN on two wires, in six minutes; write bench.json and bench.html (root)
 	@$(need-root)
@@ -199,8 +209,12 @@ bench-kubernetes: ## compare pods with containers under Flannel's devices, count
 	@$(need-root)
 	$(GO) test $(TAGS) -run '^$$' -bench '^BenchmarkKubernetes(Policy)?$$' -benchtime 1x -timeout 30m ./bench/internal/kubernetes
 
-.PHONY: lint lint-format lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-page lint-vteps lint-lessons lint-workflows
-lint: lint-format lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-page lint-vteps lint-lessons lint-workflows ## run gofmt, vet and staticcheck; check the layout, exported names, generated code, JavaScript, lessons and workflows
+.PHONY: lint lint-go lint-rest lint-format lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-page lint-vteps lint-lessons lint-workflows
+lint: lint-go lint-rest ## run gofmt, vet and staticcheck; check the layout, exported names, generated code, JavaScript, lessons and workflows
+
+# These need only Go, and the rest needs make deps.
+lint-go: lint-format lint-vet lint-staticcheck lint-layout
+lint-rest: lint-api lint-generated lint-page lint-vteps lint-lessons lint-workflows
 
 lint-format:
 	@bad=$$(find . \( -path ./.git -o -path ./vendor \) -prune -o -name '*.go' -type f -print0 | xargs -0r gofmt -l); \
@@ -255,7 +269,7 @@ lint-vteps:
 # Tests run the scripts inside steps.yaml. All scripts get a lesson's random values from the environment.
 lint-lessons:
 	@$(has); has shellcheck 'the check of the scripts' || exit 0; \
-	shellcheck --shell=bash --severity=warning .ci/run .ci/deps cmd/internal/learn/bashrc internal/faults/fault.sh bench/internal/hosttest/init.sh bench/internal/manual/testdata/init.sh bench/interop/testdata/nomad.sh $$(grep -rlE '^#!/(usr/bin/env |bin/)(ba)?sh' --exclude='*.go' cmd/internal/learn)
+	shellcheck --shell=bash --severity=warning .ci/run .ci/deps .ci/debian-apt bench/interop/testdata/guest/*.sh cmd/internal/learn/bashrc internal/faults/fault.sh bench/internal/hosttest/init.sh bench/internal/manual/testdata/init.sh bench/interop/testdata/nomad.sh $$(grep -rlE '^#!/(usr/bin/env |bin/)(ba)?sh' --exclude='*.go' cmd/internal/learn)
 
 # .ci/deps installs actionlint into this folder.
 lint-workflows:
@@ -292,16 +306,17 @@ year: ## simulate a year of a cluster with faults; OVERLAYD_SEED chooses them (r
 	OVERLAYD_SOAK=1 TMPDIR=/dev/shm GODEBUG=tlsmlkem=0 $(GO) test -tags clocks -overlay "$$dir/overlay.json" -count=1 -v -timeout 150m -run Year ./cmd/overlayd/cluster
 
 .PHONY: soak
-soak: build ## run the long tests and make year, then all others under the race detector for SOAKTIME=600 seconds (root)
+soak: build ## run the long tests, make stock and make year, then all others on both Docker engines for SOAKTIME=600 seconds (root)
 	@$(need-root)
 	@.ci/deps
 	OVERLAYD_SOAK=200 OVERLAYD_CHURN=$(CHURN) GOMEMLIMIT=17GiB $(RUNNER) -tiers soak -jobs 1 -timeout 150m $(PKG)
+	@$(MAKE) stock DEBIAN=13 # the line above has run TestDebianKernel on Debian 12
 	@$(MAKE) year
 	for mode in iptables nftables; do OVERLAYD_PROXY=$$mode $(RUNNER) -tiers e2e,soak -run '^TestKubernetes(Faults)?$$' -jobs 1 -timeout 30m ./bench/internal/kubernetes; done
 	bin/overlayctl lab run swarm
 	@round=0; while [ $$round = 0 ] || [ $$SECONDS -lt $(SOAKTIME) ]; do \
 		round=$$((round + 1)); echo "# round $$round, $$SECONDS s of $(SOAKTIME) s"; \
-		$(RUNNER) -tiers race,e2e -race . -timeout 30m $(PKG); \
+		for engine in newest installed; do $(RUNNER) -tiers race,e2e -race . -docker $$engine -timeout 30m $(PKG); done; \
 	done
 
 .PHONY: clean

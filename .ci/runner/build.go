@@ -18,8 +18,9 @@ const uninstrumented = "-gcflags=github.com/hashicorp/raft=-race=false"
 
 // builder runs the go command.
 type builder struct {
-	tags []string
-	out  io.Writer
+	tags       []string
+	out        io.Writer
+	background bool // it gives way to running tests
 }
 
 // command has the settings of `make build`, so that tests and programs use the same entries of the build cache.
@@ -30,6 +31,9 @@ func (b builder) command(ctx context.Context, race bool, verb string, args ...st
 	}
 	cmd := exec.CommandContext(ctx, "go", append(flags, args...)...)
 	cmd.Env, cmd.Stderr = append(os.Environ(), cgo, "GOGC=400"), b.out // the compiler is faster with fewer collections
+	if b.background {
+		inBackground(cmd)
+	}
 	return cmd
 }
 

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,7 +15,7 @@ const grace = 30 * time.Second
 
 // basePrograms are all that a test of `make test` finds on its PATH: Go, and a few programs that every Linux system has. A test
 // that needs another one then fails on its author's machine too.
-var basePrograms = []string{"go", "sh", "bash", "cat", "sleep"}
+var basePrograms = []string{"go", "sh", "bash", "cat", "nice", "sleep"}
 
 // result is the outcome of a job.
 type result struct {
@@ -75,6 +76,12 @@ func (l *launcher) run(ctx context.Context, j job) result {
 	cmd.Dir, cmd.Env = j.suite.dir, append(os.Environ(), "OVERLAYD_TEST_SHARED="+l.dir, "GORACE=atexit_sleep_ms=0 "+os.Getenv("GORACE"))
 	if j.tier == fast && !j.suite.race {
 		cmd.Env = append(cmd.Env, "PATH="+l.basePath())
+	}
+	if folder := j.engine.folder(); folder != "" {
+		if _, err := os.Stat(filepath.Join(folder, "dockerd")); err != nil {
+			return result{job: j, err: fmt.Errorf("the newest Docker is missing; run: sudo make deps: %w", err)}
+		}
+		cmd.Env = append(cmd.Env, "PATH="+folder+":"+os.Getenv("PATH"))
 	}
 	// The kernel divides the cores between sessions first (sched_autogroup). With one each, a test that compiles or floods
 	// cannot starve the others.

@@ -8,9 +8,11 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"regexp"
 	"runtime"
 	"slices"
+	"sync"
 	"syscall"
 	"time"
 )
@@ -26,7 +28,7 @@ func main() {
 type options struct {
 	selection
 	patterns      []string
-	strict        bool
+	strict, list  bool
 	jobs          int
 	timeout, slow time.Duration
 }
@@ -39,9 +41,14 @@ func parseOptions(argv []string, out io.Writer) (options, error) {
 	pattern := func(re **regexp.Regexp) func(string) error {
 		return func(s string) (err error) { *re, err = regexp.Compile(s); return err }
 	}
-	flags.Func("tiers", "comma-separated `list` of test, race, e2e and soak (default test)", func(s string) (err error) { o.tiers, err = parseTiers(s); return err })
+	flags.Func("tiers", "comma-separated `list` of test, race, e2e, soak and stock (default test)", func(s string) (err error) { o.tiers, err = parseTiers(s); return err })
 	flags.Func("run", "`regexp` of the top-level tests to run", pattern(&o.run))
 	flags.Func("race", "`regexp` of the packages that the race detector covers", pattern(&o.race))
+	flags.Func("docker", "the Docker `engine` of all tests: installed or newest (default: as each test declares)", func(s string) (err error) {
+		o.docker, err = parseEngine(s)
+		return err
+	})
+	flags.BoolVar(&o.list, "list", false, "only print the selected tests, as lines of JSON")
 	flags.BoolVar(&o.strict, "strict", false, "fail if a test was skipped")
 	flags.IntVar(&o.jobs, "jobs", min(jobsPerCore*runtime.GOMAXPROCS(0), 32), "how many tests may run at once; half of them may be end-to-end tests")
 	flags.DurationVar(&o.timeout, "timeout", 10*time.Minute, "time limit of each test")
@@ -78,8 +85,8 @@ func run(ctx context.Context, argv []string, out io.Writer) int {
 
 // runTests plans, builds and runs the tests. A package that does not compile does not keep the others from running.
 func runTests(ctx context.Context, o options, out io.Writer) (passed bool, err error) {
-	began := time.Now()
-	b := builder{tags: slices.Max(o.tiers).tags(), out: out}
+	r := newReport(out, time.Now(), o.slow)
+	b := builder{tags: slices.Max(o.tiers).tags(), out: r}
 	pkgs, err := b.packages(ctx, o.patterns)
 	if err != nil {
 		return false, err
@@ -88,23 +95,45 @@ func runTests(ctx context.Context, o options, out io.Writer) (passed bool, err e
 	if len(p.jobs) == 0 {
 		return false, errors.New("no test is selected; check the packages, the tier and the pattern of names")
 	}
+	if o.list {
+		return true, p.list(out)
+	}
 	l, err := newLauncher(o.timeout)
 	if err != nil {
 		return false, err
 	}
 	defer l.close()
 
-	r := newReport(out, began, o.slow)
 	stop := r.showProgress()
-	r.printf("# building %d test binaries, which takes minutes if Go's build cache is empty\n", len(p.suites))
-	err = b.build(ctx, p.suites, l.dir)
-	p.jobs = slices.DeleteFunc(p.jobs, func(j job) bool { return j.suite.binary == "" })
-	r.expect(p.jobs)
-	r.printf("# built in %.0f s; running %d tests\n", time.Since(began).Seconds(), len(p.jobs))
-	schedule(ctx, p.jobs, o.jobs, idleMeter(), func(j job) {
-		r.start(j)
-		r.add(l.run(ctx, j))
-	})
+	err = runPhases(ctx, p, o.jobs, b, l, r)
 	stop()
 	return ctx.Err() == nil && r.finish(p.others, o.strict), err
+}
+
+// runPhases begins with the tests that run alone. They leave the cores idle for most of their time, so the binaries of the other
+// tests are built meanwhile, in the background.
+func runPhases(ctx context.Context, p plan, most int, b builder, l *launcher, r *report) error {
+	test := func(j job) {
+		r.start(j)
+		r.add(l.run(ctx, j))
+	}
+	alone, others := p.split()
+	r.expect(p.jobs)
+	r.printf("# building %d test binaries for %d tests, which takes minutes if Go's build cache is empty\n", len(suitesOf(p.jobs)), len(p.jobs))
+
+	var firstErr, restErr error
+	var building sync.WaitGroup
+	first := suitesOf(alone)
+	rest := slices.DeleteFunc(suitesOf(others), func(s *suite) bool { return slices.Contains(first, s) })
+	if len(alone) > 0 {
+		r.timed("build the tests that run alone", func() { firstErr = b.build(ctx, first, filepath.Join(l.dir, "first")) })
+		b.background = true
+	}
+	building.Go(func() { restErr = b.build(ctx, rest, filepath.Join(l.dir, "rest")) })
+	if len(alone) > 0 {
+		r.timed(fmt.Sprintf("run %d tests alone", len(alone)), func() { inTurn(ctx, built(alone), test) })
+	}
+	r.timed("build the tests that run in parallel", building.Wait)
+	r.timed(fmt.Sprintf("run %d tests in parallel", len(others)), func() { overlap(ctx, built(others), most, idleMeter(), test) })
+	return errors.Join(firstErr, restErr)
 }

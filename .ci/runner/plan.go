@@ -1,7 +1,9 @@
 package main
 
 import (
+	"encoding/json"
 	"fmt"
+	"io"
 	"regexp"
 	"slices"
 	"strings"
@@ -15,12 +17,21 @@ const (
 	race      // the tests of fast again, under the race detector
 	e2e
 	soak
+	stock // tests for a distribution's kernel
 )
 
-var tierNames = []string{"test", "race", "e2e", "soak"}
+var tierNames = []string{"test", "race", "e2e", "soak", "stock"}
 
-// tags returns the build tags of a tier. soak includes e2e, whose helpers its tests may use.
-func (t tier) tags() []string { return map[tier][]string{e2e: {"e2e"}, soak: {"e2e", "soak"}}[t] }
+// tags returns the build tags of a tier. soak and stock include e2e, whose helpers their tests may use.
+func (t tier) tags() []string {
+	switch t {
+	case e2e:
+		return []string{"e2e"}
+	case soak, stock:
+		return []string{"e2e", tierNames[t]}
+	}
+	return nil
+}
 
 func parseTiers(list string) ([]tier, error) {
 	var tiers []tier
@@ -44,9 +55,10 @@ type pkg struct {
 
 // selection says which tests run.
 type selection struct {
-	tiers []tier
-	run   *regexp.Regexp // of test names; nil = all
-	race  *regexp.Regexp // of the packages that the race detector covers; nil = none
+	tiers  []tier
+	run    *regexp.Regexp // of test names; nil = all
+	race   *regexp.Regexp // of the packages that the race detector covers; nil = none
+	docker engine
 }
 
 // suite is a test binary.
@@ -67,11 +79,18 @@ func (s *suite) String() string {
 type job struct {
 	suite *suite
 	test
+	engine engine
+}
+
+func (j job) String() string {
+	if j.engine == newest {
+		return fmt.Sprint(j.suite, " ", j.name, " (newest Docker)")
+	}
+	return fmt.Sprint(j.suite, " ", j.name)
 }
 
 // plan is what a selection runs, and what it does not.
 type plan struct {
-	suites []*suite
 	jobs   []job
 	others map[tier]int // number of jobs in the tiers that were not selected
 }
@@ -87,10 +106,12 @@ func newPlan(pkgs []*pkg, s selection) plan {
 				continue
 			}
 			for _, r := range runsOf(t, covered) {
-				if slices.Contains(s.tiers, r.tier) {
-					p.add(suites[r.race], t)
-				} else {
+				if !slices.Contains(s.tiers, r.tier) {
 					p.others[r.tier]++
+					continue
+				}
+				for _, e := range enginesOf(t, r.tier, s.docker) {
+					p.jobs = append(p.jobs, job{suites[r.race], t, e})
 				}
 			}
 		}
@@ -120,12 +141,45 @@ func runsOf(t test, covered bool) (runs []testRun) {
 	if t.soak && t.tier != soak {
 		runs = append(runs, testRun{soak, !t.inPlain})
 	}
+	if t.stock && t.tier != stock {
+		runs = append(runs, testRun{stock, !t.inPlain})
+	}
 	return runs
 }
 
-func (p *plan) add(s *suite, t test) {
-	if !slices.Contains(p.suites, s) {
-		p.suites = append(p.suites, s)
+// split returns the jobs that need idle cores, and the others.
+func (p plan) split() (alone, others []job) {
+	for _, j := range p.jobs {
+		if j.alone {
+			alone = append(alone, j)
+		} else {
+			others = append(others, j)
+		}
 	}
-	p.jobs = append(p.jobs, job{s, t})
+	return alone, others
+}
+
+func suitesOf(jobs []job) (suites []*suite) {
+	for _, j := range jobs {
+		if !slices.Contains(suites, j.suite) {
+			suites = append(suites, j.suite)
+		}
+	}
+	return suites
+}
+
+// built returns the jobs that have a binary.
+func built(jobs []job) []job {
+	return slices.DeleteFunc(slices.Clone(jobs), func(j job) bool { return j.suite.binary == "" })
+}
+
+// list prints the jobs for a program that runs them elsewhere, as TestDebianKernel does.
+func (p plan) list(out io.Writer) error {
+	for _, j := range p.jobs {
+		line := struct{ Package, Name, Path string }{j.suite.name, j.name, j.engine.folder()}
+		if err := json.NewEncoder(out).Encode(line); err != nil {
+			return err
+		}
+	}
+	return nil
 }

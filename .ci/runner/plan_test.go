@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -73,10 +74,47 @@ func TestPlan(t *testing.T) {
 	}
 }
 
+func TestStockAndDocker(t *testing.T) {
+	p, err := declared(t, map[string]string{
+		"a": "package p\n//test:stock\nfunc TestFast(t *testing.T) {}",
+		"b": "//go:build e2e\n\npackage p\n//test:docker\n//test:soak\nfunc TestDriver(t *testing.T) {}\n//test:stock\nfunc TestOther(t *testing.T) {}",
+		"c": "//go:build stock\n\npackage p\n//test:docker\nfunc TestMesh(t *testing.T) {}",
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, tt := range []struct {
+		tier   tier
+		docker engine
+		want   string
+	}{
+		{fast, newest, "[p TestFast]"},
+		{e2e, ownChoice, "[p TestDriver (newest Docker) p TestOther]"},
+		{e2e, installed, "[p TestDriver p TestOther]"},
+		{e2e, newest, "[p TestDriver (newest Docker) p TestOther (newest Docker)]"},
+		{soak, ownChoice, "[p TestDriver (newest Docker) p TestDriver]"},
+		{stock, ownChoice, "[p TestFast p TestOther p TestMesh (newest Docker)]"},
+	} {
+		got := fmt.Sprint(newPlan([]*pkg{p}, selection{tiers: []tier{tt.tier}, docker: tt.docker}).jobs)
+		if got != tt.want {
+			t.Errorf("%s on %q: %s, want %s", tierNames[tt.tier], tt.docker, got, tt.want)
+		}
+	}
+}
+
 func TestDirectiveOfPackage(t *testing.T) {
 	p, err := declared(t, map[string]string{"a": "package p\nfunc TestA(t *testing.T) {}", "b": "//test:alone\n\npackage p"})
 	if got := describe(newPlan([]*pkg{p}, selection{tiers: []tier{fast}})); err != nil || got != "TestA!" {
 		t.Errorf("%s, %v", got, err)
+	}
+}
+
+func TestNoraceOfPackage(t *testing.T) {
+	for code, allowed := range map[string]bool{"func f() { f() }": true, "func f() { go f() }": false, "func f() { wg.Go(f) }": false, `import "unsafe"`: false} {
+		_, err := declared(t, map[string]string{"a": "//test:norace\n\npackage p", "b": "package p\n" + code})
+		if (err == nil) != allowed {
+			t.Errorf("%s: %v", code, err)
+		}
 	}
 }
 

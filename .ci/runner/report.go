@@ -22,10 +22,11 @@ const (
 
 // rest says how to run a tier.
 var rest = map[tier]string{
-	fast: "`make test` runs %d more: the tests of single packages",
-	race: "`make race` runs %d under the race detector, which needs a C compiler",
-	e2e:  "`sudo make e2e` includes make race, and runs %d more with Docker, Kubernetes, systemd and other programs, which it installs",
-	soak: "`sudo make soak` runs %d, which take hours",
+	fast:  "`make test` runs %d more: the tests of single packages",
+	race:  "`make race` runs %d under the race detector, which needs a C compiler",
+	e2e:   "`sudo make e2e` includes make race, and runs %d more with Docker, Kubernetes, systemd and other programs, which it installs",
+	soak:  "`sudo make soak` runs %d, which take hours",
+	stock: "`sudo make stock` runs %d on Debian's kernel under qemu",
 }
 
 // report prints results as they come. It is safe for concurrent use.
@@ -44,6 +45,7 @@ type report struct {
 	packages    map[*pkg]bool
 	skipped     map[string][]string // tests and subtests, by reason
 	cpu         time.Duration
+	phases      []phase
 }
 
 func newReport(out io.Writer, began time.Time, slow time.Duration) *report {
@@ -57,6 +59,13 @@ func (r *report) printf(format string, args ...any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	fmt.Fprintf(r.out, format, args...)
+}
+
+// Write prints the compiler's messages, which may come while tests run.
+func (r *report) Write(text []byte) (int, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.out.Write(text)
 }
 
 func (r *report) elapsed() time.Duration { return time.Since(r.began).Round(time.Second) }
@@ -81,7 +90,7 @@ func (r *report) showProgress() (stop func()) {
 func (r *report) state() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.total == 0 {
+	if len(r.running) == 0 {
 		return "building"
 	}
 	var names []string
@@ -122,13 +131,13 @@ func (r *report) add(res result) {
 	}
 	if res.err != nil {
 		r.bad[res.suite] = true
-		r.failed = append(r.failed, fmt.Sprint(res.suite, " ", res.name, recall(t.text)))
-		fmt.Fprintf(r.out, "%sFAIL\t%v %s: %v\n", t.text, res.suite, res.name, res.err)
+		r.failed = append(r.failed, res.job.String()+recall(t.text))
+		fmt.Fprintf(r.out, "%sFAIL\t%v: %v\n", t.text, res.job, res.err)
 	} else if _, skipped := t.skipped[res.name]; !skipped {
 		r.passed++
 	}
 	if res.wall >= r.slow {
-		fmt.Fprintf(r.out, "    %v %s took %.1f s, with %.1f s of CPU time\n", res.suite, res.name, res.wall.Seconds(), res.cpu.Seconds())
+		fmt.Fprintf(r.out, "    %v took %.1f s, with %.1f s of CPU time\n", res.job, res.wall.Seconds(), res.cpu.Seconds())
 	}
 	if r.pending[res.suite]--; r.pending[res.suite] == 0 && !r.bad[res.suite] {
 		fmt.Fprintf(r.out, "ok  %3d%%  %v\n", 100*r.done/r.total, res.suite)
@@ -146,6 +155,9 @@ func (r *report) finish(others map[tier]int, strict bool) bool {
 	skipped := r.listSkipped(strict)
 	fmt.Fprintf(r.out, "%d passed, %d failed, %d skipped\n", r.passed, len(r.failed), skipped)
 	fmt.Fprintf(r.out, "That took %v. The tests of %d packages used %.0f s of CPU time.\n", r.elapsed(), len(r.packages), r.cpu.Seconds())
+	for _, p := range r.phases {
+		fmt.Fprintln(r.out, p)
+	}
 	if skipped > 0 && os.Geteuid() != 0 {
 		fmt.Fprintln(r.out, "`sudo make test` also runs the tests that need root.")
 	}

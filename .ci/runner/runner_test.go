@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -68,6 +69,8 @@ func TestRun(t *testing.T) {
 		{"a build failure does not end the run", "./broken ./good", 1, []string{"x_test.go:9:", "%  good\n", "broken was not built"}, ""},
 		{"skips and their reasons", "./skips", 0, []string{"skipped: needs nft: skips TestA\n", "skipped: needs dig: skips TestB/part\n", "1 passed, 0 failed, 2 skipped"}, ""},
 		{"a skip is a failure, strict", "-strict ./skips", 1, []string{"nothing may be skipped"}, ""},
+		{"a list", "-list -tiers e2e -docker newest ./good", 0, []string{`{"Package":"good","Name":"TestLater","Path":"` + newestFolder + `"}`}, "building"},
+		{"an unknown engine", "-docker 28 ./good", 2, []string{`"28" is no Docker engine`}, ""},
 		{"no test", "-run None ./good", 1, []string{"no test is selected"}, ""},
 		{"no package", "-strict", 2, []string{"at least one package"}, ""},
 		{"an unknown tier", "-tiers unit ./good", 2, []string{`"unit" is no tier`}, ""},
@@ -86,6 +89,40 @@ func TestRun(t *testing.T) {
 				t.Errorf("the output has %q:\n%s", tt.not, &out)
 			}
 		})
+	}
+}
+
+// TestAlone has each test note its beginning and its end. The one that runs alone has finished before another begins.
+func TestAlone(t *testing.T) {
+	log := filepath.Join(t.TempDir(), "log")
+	note := fmt.Sprintf(`func note(t *testing.T) {
+			f, _ := os.OpenFile(%q, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
+			f.WriteString(t.Name() + " ")
+			t.Cleanup(func() { f.WriteString("end ") })
+		}
+		`, log)
+	module(t, map[string]string{
+		"a": note + "func TestA(t *testing.T) { note(t) }",
+		"b": note + "func TestB(t *testing.T) { note(t) }\n//test:alone\nfunc TestAlone(t *testing.T) { note(t) }",
+	})
+	var out strings.Builder
+	code := run(t.Context(), []string{"./a", "./b"}, &out)
+	order, _ := os.ReadFile(log)
+	if code != 0 || !strings.HasPrefix(string(order), "TestAlone end ") || strings.Count(string(order), "end") != 3 {
+		t.Errorf("exit code %d, and the order %s:\n%s", code, order, &out)
+	}
+	for _, want := range []string{" min  run 1 tests alone", " min  build the tests that run in parallel", " min  run 2 tests in parallel"} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("the output lacks %q:\n%s", want, &out)
+		}
+	}
+}
+
+func TestBackground(t *testing.T) {
+	cmd := exec.CommandContext(t.Context(), "nice")
+	inBackground(cmd)
+	if out, err := cmd.Output(); err != nil || string(out) != "19\n" {
+		t.Errorf("the nice value is %q: %v", out, err)
 	}
 }
 

@@ -2,11 +2,8 @@ package main
 
 import (
 	"context"
-	"os"
 	"runtime"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"time"
 )
@@ -20,13 +17,13 @@ const (
 	jobsPerCore = 4
 )
 
-// schedule calls test for each job. Those that need the cores for themselves come last, one at a time.
-func schedule(ctx context.Context, jobs []job, most int, idle func() float64, test func(job)) {
-	overlap(ctx, slices.DeleteFunc(slices.Clone(jobs), func(j job) bool { return j.alone }), most, idle, test)
+// inTurn calls test for one job after the other.
+func inTurn(ctx context.Context, jobs []job, test func(job)) {
 	for _, j := range jobs {
-		if j.alone && ctx.Err() == nil {
-			test(j)
+		if ctx.Err() != nil {
+			return
 		}
+		test(j)
 	}
 }
 
@@ -66,33 +63,4 @@ func overlap(ctx context.Context, jobs []job, most int, idle func() float64, tes
 		case <-ctx.Done():
 		}
 	}
-}
-
-// idleMeter returns a function that says how many cores were idle since its last call.
-func idleMeter() func() float64 {
-	idle, all := cpuTicks()
-	return func() float64 {
-		idleBefore, allBefore := idle, all
-		if idle, all = cpuTicks(); all <= allBefore {
-			return 0
-		}
-		return float64(runtime.NumCPU()) * (idle - idleBefore) / (all - allBefore)
-	}
-}
-
-// cpuTicks reads the first line of /proc/stat: user, nice, system, idle, iowait, irq, softirq and steal.
-func cpuTicks() (idle, all float64) {
-	text, _ := os.ReadFile("/proc/stat") // without it, no core counts as idle
-	line, _, _ := strings.Cut(string(text), "\n")
-	for i, field := range strings.Fields(line) {
-		n, err := strconv.ParseFloat(field, 64)
-		if err != nil || i > 8 {
-			continue
-		}
-		all += n
-		if i == 4 || i == 5 {
-			idle += n
-		}
-	}
-	return idle, all
 }

@@ -28,10 +28,9 @@ func TestSchedule(t *testing.T) {
 				for i := range jobs {
 					jobs[i].tier = tt.tier
 				}
-				jobs[0].alone, jobs[2].alone = true, true
 				var mu sync.Mutex
 				var running, peak, started int
-				schedule(t.Context(), jobs, tt.most, func() float64 { return tt.idle }, func(j job) {
+				overlap(t.Context(), jobs, tt.most, func() float64 { return tt.idle }, func(job) {
 					mu.Lock()
 					running, started = running+1, started+1
 					peak = max(peak, running)
@@ -39,9 +38,6 @@ func TestSchedule(t *testing.T) {
 					time.Sleep(time.Minute)
 					mu.Lock()
 					defer mu.Unlock()
-					if j.alone && running > 1 {
-						t.Errorf("%d jobs run beside one that needs idle cores", running-1)
-					}
 					running--
 				})
 				if peak != tt.want || started != len(jobs) {
@@ -60,7 +56,7 @@ func TestShortTestsFillIdleCores(t *testing.T) {
 			jobs[i].tier = e2e
 		}
 		began := time.Now()
-		schedule(t.Context(), jobs, 4, func() float64 { return 1 }, func(j job) {
+		overlap(t.Context(), jobs, 4, func() float64 { return 1 }, func(j job) {
 			time.Sleep(map[tier]time.Duration{fast: 10 * time.Second, e2e: time.Minute}[j.tier])
 		})
 		if took := time.Since(began); took > 2*time.Minute+5*time.Second {

@@ -26,7 +26,7 @@ type test struct {
 
 // directives are the comment lines that begin with //test:. See doc.go.
 type directives struct {
-	alone, norace, soak bool
+	alone, norace, soak, stock, docker bool
 }
 
 func (d *directives) read(fset *token.FileSet, group *ast.CommentGroup) error {
@@ -38,9 +38,9 @@ func (d *directives) read(fset *token.FileSet, group *ast.CommentGroup) error {
 		if !ok {
 			continue
 		}
-		flag := map[string]*bool{"alone": &d.alone, "norace": &d.norace, "soak": &d.soak}[word]
+		flag := map[string]*bool{"alone": &d.alone, "norace": &d.norace, "soak": &d.soak, "stock": &d.stock, "docker": &d.docker}[word]
 		if flag == nil {
-			return fmt.Errorf("%v: unknown directive %s; use //test:alone, //test:norace or //test:soak", fset.Position(c.Pos()), c.Text)
+			return fmt.Errorf("%v: unknown directive %s; use alone, norace, soak, stock or docker", fset.Position(c.Pos()), c.Text)
 		}
 		*flag = true
 	}
@@ -73,6 +73,11 @@ func readTests(dir string) ([]test, error) {
 			}
 		}
 	}
+	if shared.norace {
+		if err := checkSequential(dir); err != nil {
+			return nil, err
+		}
+	}
 	var tests []test
 	for _, f := range files {
 		model, built := placeOf(fset.File(f.Package).Name())
@@ -103,7 +108,7 @@ func placeOf(path string) (t test, built bool) {
 		ok, err := c.MatchFile(filepath.Split(path))
 		return ok || err != nil // the compiler reports a bad constraint
 	}
-	for _, t.tier = range []tier{fast, e2e, soak} {
+	for _, t.tier = range []tier{fast, e2e, soak, stock} {
 		t.inPlain, t.inRace = matches(t.tier.tags()...), matches(append(t.tier.tags(), "race")...)
 		if t.inPlain || t.inRace {
 			return t, true

@@ -34,8 +34,8 @@ var runElsewhere = map[string]struct{ files, test, call string }{
 	"overlayctl ui":                  {"bench/interop/*_test.go", "func TestLivePage(", `"ui"`},
 	"overlayctl bench --to NODE":     {"bench/internal/nodebench/*_test.go", "func TestBenchTo(", "bench --to"},
 	"sudo make bench":                {"bench/compare/*_test.go", "func TestOverview(", `"--overview"`},
-	"make test":                      {".ci/run", "", "\nmake test "},
-	"sudo make e2e":                  {".ci/run", "", "\nmake e2e\n"},
+	"make test":                      {".ci/run", "", "\nphase make test "},
+	"sudo make e2e":                  {".ci/run", "", "\nphase make e2e\n"},
 }
 
 var inlineCommand = regexp.MustCompile("`((?:sudo|make|go|docker|kubectl|(?:bin/)?overlay(?:ctl|d))\\s[^`]+)`")
