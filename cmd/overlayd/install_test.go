@@ -12,6 +12,8 @@ import (
 
 // TestInstall checks, without compiling, that `go install` accepts this tree from a tagged git repository. go rejects a
 // module with a replace directive or a file that cannot be unpacked everywhere.
+//
+//test:norace
 func TestInstall(t *testing.T) {
 	const module, version = "github.com/overlayd/overlayd", "v1.2.3"
 	top, err := filepath.Abs("../..")

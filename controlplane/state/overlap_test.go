@@ -71,6 +71,8 @@ func TestOverlapsOfSwarms(t *testing.T) {
 }
 
 // Overlapping subnets reach replicas, and the allocator has the same free blocks as a plain search, also after a restore.
+//
+//test:norace
 func TestCrowdedSubnets(t *testing.T) {
 	for seed := range uint64(30) {
 		w, restored := crowded(t, 5, seed), NewStore()

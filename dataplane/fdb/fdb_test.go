@@ -154,6 +154,8 @@ func TestNeighborsKinds(t *testing.T) {
 
 // TestTableModel compares a table with a plain map under any sequence of calls. Few MACs are used, so that
 // they are removed and come back; every so often thousands, so that arrays grow and shrink.
+//
+//test:norace
 func TestTableModel(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		limit := rapid.SampledFrom([]int{0, 3, 50, 100000}).Draw(r, "limit")

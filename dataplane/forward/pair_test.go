@@ -284,6 +284,8 @@ func (w *world) entries() map[addr.MAC]fdb.Entry {
 }
 
 // TestArriveSaysWhatIngressDoes compares Arrive with Ingress for random tables and pairs.
+//
+//test:norace
 func TestArriveSaysWhatIngressDoes(t *testing.T) {
 	arrives := 0
 	rapid.Check(t, func(rt *rapid.T) {

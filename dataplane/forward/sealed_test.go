@@ -82,6 +82,8 @@ func (w *world) seal(t interface{ Errorf(string, ...any) }) map[fdb.VTEPID][]Rec
 
 // An encrypted network forwards like an unencrypted one whose path MTU is smaller by the overhead, and leaks no
 // plaintext.
+//
+//test:norace
 func TestSealedIsPlainInside(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		batch := rapid.SliceOfN(rapid.Custom(anyFrame), 1, 8).Draw(rt, "frames")

@@ -137,6 +137,8 @@ func TestTrainsAreAsDatagrams(t *testing.T) {
 }
 
 // TestTrainsDiffer changes each header byte of one datagram in a train, with and without fixing the checksums.
+//
+//test:norace
 func TestTrainsDiffer(t *testing.T) {
 	for kind, b := range trainKinds() {
 		parts := segments(t, b, 100)

@@ -14,6 +14,8 @@ import (
 )
 
 // TestTrialAgrees compares dry runs with real forwarding for random frames, and checks that they have no side effects.
+//
+//test:norace
 func TestTrialAgrees(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		a, b := newWorld(t, full, peerB, peerC), newWorld(t, full, peerA)

@@ -1,3 +1,5 @@
+//test:norace
+
 package gso_test
 
 import (

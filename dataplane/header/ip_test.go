@@ -1,3 +1,5 @@
+//test:norace
+
 package header_test
 
 import (

@@ -1,3 +1,5 @@
+//test:norace
+
 package mss_test
 
 import (

@@ -1,5 +1,7 @@
 //go:build linux
 
+//test:norace
+
 package ctflow
 
 import (

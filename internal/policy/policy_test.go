@@ -1,3 +1,5 @@
+//test:norace
+
 package policy_test
 
 import (

@@ -299,6 +299,8 @@ func TestSetPeers(t *testing.T) {
 }
 
 // Probes to many new peers are staggered.
+//
+//test:norace
 func TestManyPeers(t *testing.T) {
 	w := newWorld(t, 1)
 	x := w.host(1500, addrA)

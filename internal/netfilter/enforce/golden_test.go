@@ -1,5 +1,7 @@
 //go:build e2e
 
+//test:norace
+
 package enforce
 
 import (

@@ -39,6 +39,7 @@ func send(t testing.TB, from *net.UDPConn, to string, payload []byte) {
 	linktest.Must(t, err)
 }
 
+//test:stock
 func TestTracerFlow(t *testing.T) {
 	for _, c := range []struct{ from, to string }{{"127.0.0.2:4000", "127.0.0.3:9"}, {"[::1]:4000", "[::1]:9"}} {
 		t.Run(c.to, func(t *testing.T) {
@@ -65,6 +66,7 @@ func TestTracerFlow(t *testing.T) {
 	}
 }
 
+//test:stock
 func TestTracerFilter(t *testing.T) {
 	vxlan := func(etherType, first byte, protocolAt, length int, protocol byte, transport ...byte) []byte {
 		b := make([]byte, 8+14+length)
@@ -103,6 +105,7 @@ func TestTracerFilter(t *testing.T) {
 	}
 }
 
+//test:stock
 func TestTracerTooManyFlows(t *testing.T) {
 	read := trace(t, Filter{Port: 4000})
 	from := linktest.UDP(t, netip.MustParseAddrPort("127.0.0.1:4000"))

@@ -1,3 +1,5 @@
+//test:norace
+
 package lesson
 
 import (
@@ -146,8 +148,6 @@ func TestMatches(t *testing.T) {
 }
 
 // Every lesson loads for any draw, and is complete.
-//
-//test:norace
 func TestCourse(t *testing.T) {
 	for i, s := range Course() {
 		if s.Number != i+1 {

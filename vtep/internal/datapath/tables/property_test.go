@@ -108,6 +108,8 @@ func (j *judge) send(b []byte) (s *forward.Send, datagram []byte) {
 
 // The programs send exactly the plain packets that the workers would send unchanged to one peer, in the same datagram. Headless
 // ones send more, but nothing else than the workers would.
+//
+//test:norace
 func TestLeaveAdmitsWhatTheWorkersSend(t *testing.T) {
 	eachWorld(t, func(j *judge) {
 		s := j.sample(j.mac())
@@ -158,6 +160,8 @@ func (j *judge) checkOuter(out []byte, s *forward.Send, datagram []byte, plain b
 }
 
 // The same for what arrives.
+//
+//test:norace
 func TestArriveAdmitsWhatTheWorkersDeliver(t *testing.T) {
 	eachWorld(t, func(j *judge) {
 		s := j.sample(j.mac())
@@ -205,6 +209,8 @@ func TestArriveAdmitsWhatTheWorkersDeliver(t *testing.T) {
 }
 
 // A port answers ARP and ND as the workers would.
+//
+//test:norace
 func TestPortsAnswerAsTheWorkersDo(t *testing.T) {
 	eachWorld(t, func(j *judge) {
 		s := sample{pair: forward.Pair{Src: j.mac()}}
