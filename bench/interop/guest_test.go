@@ -5,70 +5,130 @@ package interop
 import (
 	"bytes"
 	"cmp"
+	"encoding/json"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
 	goruntime "runtime"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
 
 	"github.com/overlayd/overlayd/bench/internal/programtest"
+	"github.com/overlayd/overlayd/internal/printable"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// TestDebianKernel runs the tests that depend on the kernel on Debian 12's Linux 6.1 under qemu, without KVM. OVERLAYD_KERNEL names
-// the file of another linux-image package, and OVERLAYD_GUEST_RUN selects other tests.
+// TestDebianKernel is `make stock`. It runs the tests of that tier on Debian's kernel under qemu, without KVM.
+//
+// OVERLAYD_DEBIAN is the release, 12 or 13, and OVERLAYD_KERNEL the file of another linux-image package. OVERLAYD_GUEST_RUN selects
+// among the tests, and OVERLAYD_GUEST_PACKAGES among the packages.
 func TestDebianKernel(t *testing.T) {
 	if goruntime.GOARCH != "amd64" {
 		linktest.Skip(t, "needs amd64")
 	}
-	linktest.Need(t, "qemu-system-x86_64", "dash", "wg", "/usr/lib/cni/ptp")
-	runGuest(t, "amd64", "^TestKernelForwarding$/default|^TestUplinks$|^TestDoctorAloneConntrack$|^TestTracer|^TestPolicy$|^TestPairs$", "vtep/internal/sandbox")
+	linktest.Need(t, "qemu-system-x86_64", "wg", "/usr/lib/cni/ptp")
+	g := newGuest(t, "amd64")
+	g.run(g.list("stock", ".", "./..."))
 }
 
 // TestArm64 runs the packet path of the arm64 build on Debian's arm64 kernel. It includes the checks of the BPF programs, which
 // another JIT compiles there, and the checksum, which has no assembly there. The variables of TestDebianKernel apply.
 func TestArm64(t *testing.T) {
 	linktest.Need(t, "qemu-system-aarch64")
-	runGuest(t, "arm64", "^TestKernelForwarding$/default|^TestTracer|Checks$|^TestSum", "dataplane/checksum", "vtep/internal/datapath/tables")
+	const (
+		tests    = "^TestKernelForwarding$|^TestUplinks$|^TestDoctorAloneConntrack$|^TestTracer|Checks$|^TestSum"
+		packages = "./dataplane/checksum ./vtep/internal/datapath/tables ./cmd/internal/doctor/kerneldrops ./bench/interop"
+		// It needs UDP segmentation offload on tun devices, which came with Linux 6.2.
+		needsNewerKernel = "TestVPNDeliveryChecks"
+	)
+	g := newGuest(t, "arm64")
+	all := g.list("test,e2e", tests, packages)
+	g.run(slices.DeleteFunc(all, func(x guestTest) bool { return x.Name == needsNewerKernel }))
 }
 
-// needsNewerKernel needs UDP segmentation offload on tun devices, which came with Linux 6.2.
-const needsNewerKernel = "^TestVPNDeliveryChecks$"
+// guest is a virtual machine that has yet to boot.
+type guest struct {
+	t           *testing.T
+	arch, suite string
+	folder      string
+}
 
-// runGuest boots a guest and runs tests in it: those of some packages, of the drop tracer and of this package.
-func runGuest(t *testing.T, arch, tests string, packages ...string) {
+// guestTest is a line of `.ci/runner -list`.
+type guestTest struct {
+	Package, Name string
+	Path          string // a folder that comes first on its PATH, or ""
+}
+
+func newGuest(t *testing.T, arch string) *guest {
 	root(t)
-	linktest.Need(t, "apt-get", "busybox", "ip")
-	folder := t.TempDir()
-	files := filepath.Join(folder, "root", "test")
-	linktest.Must(t, os.MkdirAll(files, 0o755))
-	run := func(args ...string) []byte {
-		t.Helper()
-		cmd := exec.CommandContext(t.Context(), args[0], args[1:]...)
-		cmd.Env = append(programtest.Env(), "GOARCH="+arch)
-		cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-		out, err := cmd.CombinedOutput()
-		if err != nil {
-			t.Fatalf("%v: %v\n%s", args, err, out)
+	linktest.Need(t, "apt-get", "busybox", "ip", "unshare", "/usr/lib/qemu/virtiofsd")
+	release := cmp.Or(os.Getenv("OVERLAYD_DEBIAN"), "12")
+	suite, known := map[string]string{"12": "bookworm", "13": "trixie"}[release]
+	if !known {
+		t.Fatalf("the release of Debian is %q: use 12 or 13", release)
+	}
+	return &guest{t: t, arch: arch, suite: suite, folder: t.TempDir()}
+}
+
+// goTool runs the go command in the repository, for an architecture.
+func (g *guest) goTool(arch string, args ...string) []byte {
+	g.t.Helper()
+	cmd := exec.CommandContext(g.t.Context(), "go", args...)
+	cmd.Dir, cmd.Env, cmd.Stderr = "../..", append(programtest.Env(), "GOARCH="+arch), g.t.Output()
+	out, err := cmd.Output()
+	if err != nil {
+		g.t.Fatalf("%v: %v\n%s", cmd.Args, err, out)
+	}
+	return out
+}
+
+// list asks the runner for tests.
+func (g *guest) list(tiers, pattern, packages string) (tests []guestTest) {
+	pattern = cmp.Or(os.Getenv("OVERLAYD_GUEST_RUN"), pattern)
+	packages = cmp.Or(os.Getenv("OVERLAYD_GUEST_PACKAGES"), packages)
+	args := []string{"run", "./.ci/runner", "-list", "-tiers", tiers, "-run", pattern, "-docker", os.Getenv("OVERLAYD_DOCKER")}
+	for line := range bytes.Lines(g.goTool(goruntime.GOARCH, append(args, strings.Fields(packages)...)...)) {
+		var x guestTest
+		linktest.Must(g.t, json.Unmarshal(line, &x))
+		tests = append(tests, x)
+	}
+	return tests
+}
+
+// prepare builds the programs and the tests, because the guest is too slow for that. It writes the script that runs each test in a
+// process of its own.
+func (g *guest) prepare(tests []guestTest) {
+	files := filepath.Join(g.folder, "test")
+	linktest.Must(g.t, os.Mkdir(files, 0o755))
+	for _, name := range []string{"overlayd", "overlayctl", "overlayd-cni", "overlayd-swarm"} {
+		g.goTool(g.arch, "build", "-ldflags=-s", "-o", files, "./cmd/"+name)
+		linktest.Must(g.t, os.WriteFile(filepath.Join(files, name+".lock"), []byte("done"), 0o600)) // for programtest.Once
+	}
+	script := fmt.Sprintf("export CI=true %s=1 OVERLAYD_TEST_SHARED=/test RAPID_SEED=%s\n", guestEnv, printable.Shell(cmp.Or(os.Getenv("RAPID_SEED"), "1")))
+	built := map[string]bool{}
+	for _, x := range tests {
+		binary := strings.ReplaceAll(x.Package, "/", "-") + ".test"
+		if !built[binary] {
+			g.goTool(g.arch, "test", "-c", "-tags=e2e,stock", "-vet=off", "-ldflags=-s", "-o", filepath.Join(files, binary), "./"+x.Package)
+			built[binary] = true
 		}
-		return bytes.ReplaceAll(out, []byte("\r"), nil)
+		path := ""
+		if x.Path != "" {
+			path = printable.Shell(x.Path) + ":"
+		}
+		script += fmt.Sprintf("cd /source/%s && PATH=%s$PATH /test/%s -test.v -test.timeout 30m -test.run '^%s$' || failed=1\n", x.Package, path, binary, x.Name)
 	}
-	for _, name := range []string{"overlayd", "overlayctl"} {
-		run("go", "build", "-ldflags=-s", "-o", files, "../../cmd/"+name)
-		linktest.Must(t, os.WriteFile(filepath.Join(files, name+".lock"), []byte("done"), 0o600)) // for programtest.Once
-	}
-	run("install", "-D", "../../docs/policy.md", folder+"/root/docs/policy.md") // TestPolicy runs its example
-	tests = cmp.Or(os.Getenv("OVERLAYD_GUEST_RUN"), tests)
-	script := fmt.Sprintf("export CI=true %s=1 OVERLAYD_TEST_SHARED=/test\n", guestEnv)
-	for _, p := range append(packages, "cmd/internal/doctor/kerneldrops", "bench/interop") {
-		name := filepath.Base(p)
-		run("go", "test", "-c", "-tags=e2e", "-vet=off", "-ldflags=-s", "-o", filepath.Join(files, name), "../../"+p)
-		script += fmt.Sprintf("/test/%s -test.v -test.timeout 50m -test.run '%s' -test.skip '%s' || exit\n", name, tests, needsNewerKernel)
-	}
-	linktest.Must(t, os.WriteFile(files+"/run.sh", []byte(script), 0o644))
+	linktest.Must(g.t, os.WriteFile(files+"/run.sh", []byte(script+"exit ${failed:-0}\n"), 0o644))
+}
+
+// run boots the guest, and requires that each test passes in it.
+func (g *guest) run(tests []guestTest) {
+	t := g.t
+	g.prepare(tests)
 
 	// A hypervisor's bridge connects the guest's cards. They leave checksums to it, but cannot segment tunnels.
 	hypervisor := emptyContainer(t, "hypervisor")
@@ -78,12 +138,26 @@ func runGuest(t *testing.T, arch, tests string, packages ...string) {
 	w.capture(t, hypervisor, "card0")
 	w.capture(t, hypervisor, "card1")
 
-	console := run("testdata/guest/boot.sh", arch, folder, hypervisor.name, os.Getenv("OVERLAYD_KERNEL"))
-	t.Logf("%s", console)
-	if !bytes.Contains(console, []byte("--- PASS: ")) || !bytes.Contains(console, []byte("\nexit code 0\n")) {
-		t.Error("the test failed in the guest")
+	var console strings.Builder
+	cmd := exec.CommandContext(t.Context(), "unshare", "--mount", "--pid", "--mount-proc", "--kill-child",
+		"testdata/guest/boot.sh", g.arch, g.suite, g.folder, hypervisor.name, os.Getenv("OVERLAYD_KERNEL"))
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.Stdout = io.MultiWriter(&console, t.Output())
+	cmd.Stderr = cmd.Stdout
+	if err := cmd.Run(); err != nil {
+		t.Fatalf("boot the guest: %v", err)
 	}
-	if strings.Contains(tests, "|^TestUplinks$|") || bytes.Contains(console, []byte("TestUplinks/virtio")) {
+
+	text := strings.ReplaceAll(console.String(), "\r", "")
+	for _, x := range tests {
+		if !strings.Contains(text, "\n--- PASS: "+x.Name+" (") {
+			t.Errorf("%s %s has not passed in the guest", x.Package, x.Name)
+		}
+	}
+	if !strings.Contains(text, "\nexit code 0\n") {
+		t.Error("the guest has not ended with the exit code 0")
+	}
+	if strings.Contains(text, "TestUplinks/virtio") {
 		w.wantSegments(t)
 	}
 }
