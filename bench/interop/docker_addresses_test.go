@@ -13,6 +13,8 @@ import (
 )
 
 // TestSwarmAddresses gives a Swarm subnets that hosts and other networks use, and starts tasks on them while overlayd has no leader.
+//
+//test:docker
 func TestSwarmAddresses(t *testing.T) {
 	hosts := dockers(t, 3, nil)
 	a, b, c := hosts[0], hosts[1], hosts[2]

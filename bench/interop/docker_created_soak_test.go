@@ -13,6 +13,8 @@ import (
 )
 
 // TestSwarmMove plays the lab swarm-move.
+//
+//test:docker
 func TestSwarmMove(t *testing.T) {
 	root(t)
 	linktest.Need(t, "dockerd", "docker", "busybox", "nginx", "iptables")
@@ -26,4 +28,6 @@ func TestSwarmMove(t *testing.T) {
 }
 
 // TestReplacedWorkerStaysListed is TestUnwantedTasks with `docker node rm` only at the end.
+//
+//test:docker
 func TestReplacedWorkerStaysListed(t *testing.T) { unwantedTasks(t, false) }

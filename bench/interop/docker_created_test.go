@@ -178,6 +178,8 @@ networks:
 }
 
 // TestStackNetworks has two stacks with published ports, and networks that cannot work.
+//
+//test:docker
 func TestStackNetworks(t *testing.T) {
 	hosts := dockers(t, 2, nil)
 	a, b := hosts[0], hosts[1]

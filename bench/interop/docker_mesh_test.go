@@ -124,6 +124,8 @@ func echoesLarge(t *testing.T, client place, port int) {
 }
 
 // TestMeshOptions labels the services of a Swarm that release be8732c has set up, on a path of 1450 bytes without ICMP.
+//
+//test:docker
 func TestMeshOptions(t *testing.T) {
 	old, err := buildThird()
 	linktest.Must(t, err)

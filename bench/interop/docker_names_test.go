@@ -14,6 +14,8 @@ import (
 )
 
 // TestDockerNames resolves names in containers that have no DNS server of overlayd configured.
+//
+//test:docker
 func TestDockerNames(t *testing.T) {
 	hosts := dockers(t, 2, nil)
 	a, b := hosts[0], hosts[1]

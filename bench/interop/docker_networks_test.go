@@ -12,6 +12,8 @@ import (
 
 // TestDockerOnSeveralNetworks puts a container on two dual-stack networks, one of them internal. It reaches its neighbours and the
 // DNS server whichever network it leaves, and after each kind of restart.
+//
+//test:docker
 func TestDockerOnSeveralNetworks(t *testing.T) {
 	h := dockers(t, 1, nil)[0]
 	join(t, []*member{h.member}, 1)

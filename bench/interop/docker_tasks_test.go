@@ -25,6 +25,8 @@ import (
 
 // TestUnwantedTasks replaces a worker at the same address, cuts its successor off from the Swarm, and removes both. The cluster
 // does not follow the Swarm's membership, so both stay its nodes, and neither reports that its tasks have ended.
+//
+//test:docker
 func TestUnwantedTasks(t *testing.T) { unwantedTasks(t, true) }
 
 func unwantedTasks(t *testing.T, removeAtOnce bool) {

@@ -30,6 +30,8 @@ const dnsFlag = "--dns=169.254.53.53"
 
 // TestDocker uses two real engines. A cluster network appears in both automatically, and containers on the two hosts
 // communicate.
+//
+//test:docker
 func TestDocker(t *testing.T) {
 	hosts := dockers(t, 2, nil)
 	a, b := hosts[0], hosts[1]

@@ -177,6 +177,8 @@ func TestDoctorAloneSNAT(t *testing.T) {
 }
 
 // The limit of conntrack is one for the whole machine. So the table overflows, and the fix runs, only in TestDebianKernel's guest.
+//
+//test:stock
 func TestDoctorAloneConntrack(t *testing.T) {
 	hosts, _ := places(t, lab.IPv4, 2, nil)
 	h := hosts[0].host

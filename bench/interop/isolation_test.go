@@ -22,6 +22,8 @@ import (
 
 // TestIsolation sends real packets for each cell of the table in docs/security.md, on plain and encrypted networks and in both
 // families. It does so with the daemon running, after a firewall reload, with each kind of policy, and with the daemon dead.
+//
+//test:stock
 func TestIsolation(t *testing.T) {
 	linktest.Need(t, "ip", "nft", "iptables", "dockerd", "/usr/lib/cni/ptp")
 	w := newIsolationLab(t)

@@ -22,9 +22,14 @@ import (
 )
 
 // TestKernelForwarding checks everything of the fast path that depends on the kernel, for both families inside and outside.
-// TestDebianKernel runs it on an older kernel.
+//
+//test:stock
 func TestKernelForwarding(t *testing.T) {
-	for name, config := range map[string]string{"default": "", "classic": "disable: [tcx]\n"} {
+	configs := map[string]string{"default": "", "classic": "disable: [tcx]\n"}
+	if os.Getenv(guestEnv) != "" { // Debian 12's kernel has only the classic hooks
+		delete(configs, "classic")
+	}
+	for name, config := range configs {
 		for _, outer := range outerFamilies {
 			t.Run(name+"/"+string(outer), func(t *testing.T) {
 				d := newDuo(t, outer, func(d *duo) {

@@ -18,6 +18,8 @@ import (
 )
 
 // TestPolicyOnDocker runs the manual's Compose file with Compose and as a stack, and then random policies.
+//
+//test:docker
 func TestPolicyOnDocker(t *testing.T) {
 	linktest.Need(t, "docker-compose")
 	hosts := dockers(t, 2, nil)

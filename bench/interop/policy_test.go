@@ -100,8 +100,10 @@ func onlyToDatabase(egress bool, clients ...string) func(from, to, protocol stri
 	}
 }
 
-// TestPolicy applies the manual's policy file to a plain and to an encrypted network. It needs no nft, so it also runs on the kernels
-// of the guest tests, which track connections on the bridge itself.
+// TestPolicy applies the manual's policy file to a plain and to an encrypted network. Debian's kernel takes another code path,
+// because it tracks connections on the bridge itself.
+//
+//test:stock
 func TestPolicy(t *testing.T) {
 	d := newDuo(t, lab.IPv4, nil)
 	d.manager.sh("network create vault --subnet 10.43.0.0/24,fd00:43::/64 --encrypted")

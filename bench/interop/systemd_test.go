@@ -33,6 +33,7 @@ import (
 // let no replay in. The daemon recovers from a crash and a hang, and a stop leaves nothing open.
 //
 //test:alone
+//test:stock
 func TestSystemd(t *testing.T) {
 	if os.Getenv("OVERLAYD_TEST_BOOTED") == "" {
 		bootSystemd(t, "")

@@ -27,6 +27,8 @@ type uplinked struct {
 
 // TestUplinks checks that bulk TCP stays in the kernel on uplinks that cannot segment it, and that what they send is valid.
 // TestDebianKernel adds the kinds that need its guest.
+//
+//test:stock
 func TestUplinks(t *testing.T) {
 	kinds := map[string]func(*uplinked, *testing.T){"bridge": (*uplinked).useBridge, "tun": (*uplinked).useTun}
 	if os.Getenv(guestEnv) != "" {

@@ -37,14 +37,22 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-func TestEndpointAdd(t *testing.T)   { play(t, &byHand{}) }
-func TestCNI(t *testing.T)           { play(t, &plainCNI{}) }
-func TestPodman(t *testing.T)        { play(t, &podman{}) }
-func TestDocker(t *testing.T)        { play(t, &docker{}) }
-func TestSwarm(t *testing.T)         { play(t, &swarm{}) }
+func TestEndpointAdd(t *testing.T)  { play(t, &byHand{}) }
+func TestCNI(t *testing.T)          { play(t, &plainCNI{}) }
+func TestPodman(t *testing.T)       { play(t, &podman{}) }
+func TestDockerBridge(t *testing.T) { play(t, &docker{bridge: true}) }
+
+//test:docker
+func TestDocker(t *testing.T) { play(t, &docker{}) }
+
+//test:docker
+func TestSwarm(t *testing.T) { play(t, &swarm{}) }
+
+//test:docker
 func TestDockerCreates(t *testing.T) { play(t, &docker{creates: true}) }
-func TestSwarmCreates(t *testing.T)  { play(t, &swarm{docker{creates: true}}) }
-func TestDockerBridge(t *testing.T)  { play(t, &docker{bridge: true}) }
+
+//test:docker
+func TestSwarmCreates(t *testing.T) { play(t, &swarm{docker{creates: true}}) }
 
 // play starts a container for each scenario. It probes them all after the start, and after each kind of restart.
 func play(t *testing.T, r runtime) {

@@ -23,6 +23,7 @@ type churn struct {
 // TestSwarmChurn takes each kind of step once, or 100 steps with OVERLAYD_SOAK. SEED of the Makefile chooses them.
 //
 //test:soak
+//test:docker
 func TestSwarmChurn(t *testing.T) {
 	seed, _ := strconv.ParseUint(cmp.Or(os.Getenv("RAPID_SEED"), "1"), 10, 64)
 	seed = cmp.Or(seed, rand.Uint64())

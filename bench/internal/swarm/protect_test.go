@@ -67,6 +67,8 @@ func largeDatagram(from, to *host, timeout time.Duration) bool {
 
 // TestProtect has a reverse proxy on a host whose uplink carries 1450 bytes, and its backends on hosts with 1500. The service has no
 // virtual IP, because that needs IPVS.
+//
+//test:docker
 func TestProtect(t *testing.T) {
 	s := newSwarm(t)
 	h1, h2, h3 := s.hosts[0], s.create(2), s.create(3)

@@ -206,6 +206,7 @@ func (w *wire) count() (pairs, tracked int) {
 	return pairs, len(slices.DeleteFunc(flows, func(f *netlink.ConntrackFlow) bool { return f.Forward.Protocol != unix.IPPROTO_TCP }))
 }
 
+//test:stock
 func TestPairs(t *testing.T) {
 	for name, six := range map[string]bool{"IPv4": false, "IPv6": true} {
 		t.Run(name, func(t *testing.T) {
