@@ -21,7 +21,7 @@ import (
 // shop is a Swarm on Docker's overlay, whose hosts have uplinks of 1450 bytes. The stack front has a reverse proxy on port 8080 of
 // each host. It forwards to web in the stack shop over the external network edge, and web forwards to api over an internal one.
 //
-// The services use dnsrr and a port in host mode, because Docker's service addresses and routing mesh need IPVS.
+// The services use dnsrr and a port in host mode, which need no IPVS. TestDockersPaths has the other kinds.
 type shop struct{ *swarm }
 
 const (
@@ -33,6 +33,9 @@ http {
   client_body_temp_path /tmp; proxy_temp_path /tmp; fastcgi_temp_path /tmp; uwsgi_temp_path /tmp; scgi_temp_path /tmp;
   server { listen 80; location / { %s } }
 }`
+
+	// forwardByPath forwards /NAME/FILE to the service NAME.
+	forwardByPath = `location ~ ^/(\w+)(/\w+)$ { proxy_connect_timeout 30s; proxy_pass http://$1$2; }`
 
 	// serveScript outlives nginx by a moment. A container that ends with data in its sockets cuts responses short.
 	serveScript = `#!/bin/busybox sh
@@ -86,6 +89,7 @@ func newShop(t *testing.T, hosts int) shop {
 	const forward = "set $to %s; proxy_pass http://$to;" // a variable makes nginx resolve the name again
 	s.write("image/proxy.conf", fmt.Sprintf(nginxConfig, fmt.Sprintf(forward, "web")))
 	s.write("image/web.conf", fmt.Sprintf(nginxConfig, fmt.Sprintf(forward, "backend")))
+	s.write("image/paths.conf", fmt.Sprintf(nginxConfig, forwardByPath))
 	s.write("image/api.conf", fmt.Sprintf(nginxConfig, "root /www;"))
 	s.write("image/serve", serveScript)
 	s.write("front.yaml", frontFile)

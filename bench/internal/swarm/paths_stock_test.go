@@ -1,0 +1,186 @@
+//go:build stock
+
+package swarm
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/overlayd/overlayd/bench/internal/hosttest"
+)
+
+// pathsFile has a proxy on h1, and a server on h2 for each of Docker's networks. The health check keeps connections away from a task
+// until it listens.
+const pathsFile = `version: "3.8"
+x-task: &task
+  image: shop
+  healthcheck: {test: [CMD, /bin/busybox, test, -e, /tmp/pid], interval: 8s, timeout: 60s, start_period: 60s}
+x-server: &server
+  placement: {constraints: [node.hostname == h2]}
+  update_config: {order: start-first, monitor: 500ms}
+services:
+  proxy:
+    <<: *task
+    command: [/serve, paths]
+    environment: ["UPSTREAMS=plain:80 secret:80"]
+    networks: [plain, secret]
+    ports: ["8080:80"]
+    deploy:
+      placement: {constraints: [node.hostname == h1]}
+      update_config: {order: start-first, monitor: 500ms}
+  plain:
+    <<: *task
+    command: [/serve, api]
+    networks: [plain]
+    ports: ["8081:80"]
+    deploy: *server
+  secret:
+    <<: *task
+    command: [/serve, api]
+    networks: [secret]
+    deploy: *server
+networks:
+  plain: {}
+  secret: {driver_opts: {encrypted: ""}}
+`
+
+// silentHop carries 1450 bytes between the hosts, and sends no ICMP. Like a VPN's gateway, it clamps the MSS of the connections that
+// it can see. Those inside VXLAN and ESP are hidden from it.
+const silentHop = `table bridge hop {
+	chain f {
+		type filter hook forward priority 0
+		tcp flags syn tcp option maxseg size > 1410 tcp option maxseg size set 1410
+		ip protocol esp counter
+		ip length > 1450 drop
+	}
+}`
+
+// path is one way in which a response gets from h2 to h1.
+type path struct{ name, url string }
+
+func dockersPaths() []path {
+	return []path{
+		{"a service address", "http://192.0.2.1:8080/plain"},
+		{"the routing mesh", "http://192.0.2.1:8081"},
+		{"an encrypted overlay", "http://192.0.2.1:8080/secret"},
+	}
+}
+
+// slowAnswer is how long a response may take under emulation.
+const slowAnswer = 30 * time.Second
+
+// get requests the file small or large.
+func (p path) get(file string, timeout time.Duration) error {
+	client := http.Client{Timeout: timeout, Transport: &http.Transport{DisableKeepAlives: true}}
+	res, err := client.Get(p.url + "/" + file)
+	if err != nil {
+		return err
+	}
+	defer res.Body.Close()
+	n, err := io.Copy(io.Discard, res.Body)
+	if err != nil {
+		return err
+	}
+	if res.StatusCode != http.StatusOK || file == "large" && n != largeSize {
+		return fmt.Errorf("%s, with %d bytes", res.Status, n)
+	}
+	return nil
+}
+
+// onEachPath calls check for all paths at once, and reports its errors.
+func onEachPath(t *testing.T, when string, check func(path) error) {
+	t.Helper()
+	var all sync.WaitGroup
+	for _, p := range dockersPaths() {
+		all.Go(func() {
+			if err := check(p); err != nil {
+				t.Errorf("%s, %s: %v", when, p.name, err)
+			}
+		})
+	}
+	all.Wait()
+}
+
+// keepsServing requests large responses on each path while change runs, and once more afterwards. None may fail.
+func keepsServing(t *testing.T, when string, change func()) {
+	t.Helper()
+	began := time.Now()
+	changing, stop := context.WithCancel(t.Context())
+	var load sync.WaitGroup
+	defer load.Wait()
+	defer stop()
+	load.Go(func() {
+		onEachPath(t, when, func(p path) error {
+			var failures []error
+			requests := 0
+			for last := false; !last; requests++ {
+				<-time.After(time.Second)
+				last = changing.Err() != nil
+				sent := time.Since(began)
+				if err := p.get("large", slowAnswer); err != nil {
+					failures = append(failures, fmt.Errorf("at %.0f s: %w", sent.Seconds(), err))
+				}
+			}
+			t.Logf("%s, %s: %d of %d requests failed", when, p.name, len(failures), requests)
+			return errors.Join(failures...)
+		})
+	})
+	change()
+}
+
+// TestDockersPaths has what needs IPVS and ESP: Docker's service addresses, its routing mesh and its encrypted overlays.
+//
+//test:docker
+func TestDockersPaths(t *testing.T) {
+	s := newShop(t, 2)
+	h1 := s.hosts[0]
+	for _, h := range s.hosts { // a veth passes GSO packets of any size
+		h.sh("ip link set eth0 mtu 1500 gso_max_segs 1")
+	}
+	hosttest.Sh(t, "nft '%s'", silentHop)
+	defer hosttest.Sh(t, "nft delete table bridge hop")
+	s.write("paths.yaml", pathsFile)
+	s.deployStack("paths")
+	s.converged()
+	for _, p := range dockersPaths() {
+		hosttest.Await(t, "a small response by "+p.name, func() error { return p.get("small", 5*time.Second) })
+	}
+	hosttest.Sh(t, "nft list table bridge hop | grep 'esp counter packets [1-9]'")
+	onEachPath(t, "without protection", func(p path) error {
+		if err := p.get("large", 15*time.Second); !os.IsTimeout(err) {
+			return fmt.Errorf("a large response does not hang; its error is %v", err)
+		}
+		return p.get("small", slowAnswer)
+	})
+
+	for _, h := range s.hosts {
+		h.sh("overlayctl docker protect | grep 'path MTU is 1450'")
+	}
+	onEachPath(t, "after protect", func(p path) error { return p.get("large", slowAnswer) })
+	if t.Failed() {
+		return
+	}
+
+	original := s.specs()
+	keepsServing(t, "during setup", func() {
+		s.setUpAll()
+		s.awaitPlan()
+	})
+	keepsServing(t, "during the migration", func() {
+		s.migration(h1, "--yes", "0", "All tasks answer on paths_plain-overlayd", "All tasks answer on paths_secret-overlayd")
+	})
+	networks := h1.sh("overlayctl network ls --format '{{.DockerName}} {{.Encrypted}}'")
+	if !strings.Contains(networks, "paths_secret-overlayd true") {
+		t.Errorf("the twin of the encrypted overlay is not encrypted:\n%s", networks)
+	}
+	keepsServing(t, "during the rollback", func() { s.migration(h1, "--yes --rollback", "0") })
+	s.isAsBefore(original)
+}
