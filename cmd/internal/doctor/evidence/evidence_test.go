@@ -6,6 +6,8 @@ import (
 	"maps"
 	"net"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
@@ -196,6 +198,58 @@ func TestMonitor(t *testing.T) {
 	if l.Namespace != ns.Inode || s.Local != self || s.Limit != 8192 || s.Drops < 90 || !strings.HasPrefix(s.Process, "evidence.test") ||
 		d.Count != s.Drops || d.Reason != "SOCKET_RCVBUFF" || !d.Way.Local || r.Name != "UdpRcvbufErrors" || r.Recent.Count != s.Drops || r.Live.Count != 0 {
 		t.Errorf("got %+v", l)
+	}
+}
+
+// TestDropsOfRemovedNamespace has drops that are older than the file of their namespace, as they are if the kernel has reused
+// the inode of a removed one. The tracer still holds them when the monitor finds the namespace.
+func TestDropsOfRemovedNamespace(t *testing.T) {
+	linktest.Root(t)
+	m := NewMonitor(Config{})
+	defer m.close()
+	m.drain() // starts the tracer
+	file := filepath.Join(t.TempDir(), "netns")
+	linktest.Must(t, os.WriteFile(file, nil, 0o600))
+
+	var send func()
+	linktest.Return(t, func() {
+		linktest.Must(t, unix.Unshare(unix.CLONE_NEWNET))
+		linktest.Must(t, netlink.LinkSetUp(linktest.Device(t, "lo")))
+		self := netip.MustParseAddrPort("127.0.0.1:8125")
+		c := linktest.UDP(t, self)
+		linktest.Must(t, c.SetReadBuffer(4096))
+		send = func() {
+			_, err := c.WriteToUDPAddrPort(make([]byte, 1000), self)
+			linktest.Must(t, err)
+		}
+		for range 100 { // the socket overflows, and stays full
+			send()
+		}
+		sent := time.Now()
+		linktest.Await(t, "tick of the clock for files", func() bool { return time.Since(sent) > 20*time.Millisecond })
+		linktest.Must(t, unix.Mount("/proc/thread-self/ns/net", file, "", unix.MS_BIND, ""))
+	})
+	defer func() { linktest.Must(t, unix.Unmount(file, unix.MNT_DETACH)) }()
+	var st unix.Stat_t
+	linktest.Must(t, unix.Stat(file, &st))
+	linktest.Await(t, "time of creation", func() bool { return !creation(&st).IsZero() })
+
+	recorded := func() (n uint64) {
+		m.sweep([]Namespace{{Inode: st.Ino, Path: file}})
+		m.drain()
+		for _, d := range m.flows {
+			if d.Namespace == st.Ino {
+				n += d.Count
+			}
+		}
+		return n
+	}
+	if n := recorded(); n != 0 {
+		t.Errorf("the namespace has %d drops from before its creation", n)
+	}
+	send()
+	if n := recorded(); n != 1 {
+		t.Errorf("the namespace has %d drops, want its own one", n)
 	}
 }
 

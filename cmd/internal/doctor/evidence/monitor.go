@@ -67,6 +67,7 @@ type Monitor struct {
 	untraced string // why tracer stays nil
 	reader   reader
 	known    map[uint64]Namespace
+	created  map[uint64]time.Time // of the known namespaces; zero = unknown
 	tallies  map[uint64]*tally
 	flows    flows
 	listed   time.Time // when the namespaces were
@@ -126,12 +127,15 @@ func (m *Monitor) drain() (fresh []kerneldrops.Drop) {
 		return nil
 	}
 	now := time.Now()
-	fresh = slices.DeleteFunc(m.tracer.Read(), func(d kerneldrops.Drop) bool { return noise(&d) })
+	fresh = slices.DeleteFunc(m.tracer.Read(), func(d kerneldrops.Drop) bool { return noise(&d) || m.predates(&d) })
 	m.flows.add(fresh, now)
 	m.report(tracedBursts(fresh, m.known), now.Sub(m.drained))
 	m.drained = now
 	return fresh
 }
+
+// predates reports whether a drop is older than its namespace. It then belongs to a removed one, whose inode the kernel has reused.
+func (m *Monitor) predates(d *kerneldrops.Drop) bool { return d.Last.Before(m.created[d.Namespace]) }
 
 func (m *Monitor) report(bursts []Burst, over time.Duration) {
 	for _, b := range bursts {
@@ -144,21 +148,22 @@ func (m *Monitor) report(bursts []Burst, over time.Duration) {
 // sweep reads the counters of the namespaces, and forgets all others. It returns the CPU time that it took.
 func (m *Monitor) sweep(namespaces []Namespace) time.Duration {
 	before := m.tallies
-	m.known, m.tallies = map[uint64]Namespace{}, map[uint64]*tally{}
-	return visit(namespaces, func(ns Namespace, created time.Time) {
+	m.known, m.tallies, m.created = map[uint64]Namespace{}, map[uint64]*tally{}, map[uint64]time.Time{}
+	work := visit(namespaces, func(ns Namespace, created time.Time) {
 		now, t := m.reader.read(ns.Path == ""), before[ns.Inode]
 		switch {
 		case t == nil && !m.listed.IsZero() && created.After(m.listed), t != nil && created.After(t.at):
 			// The counters of a new namespace began at zero. It may have the inode of a removed one.
 			t = &tally{at: created}
-			maps.DeleteFunc(m.flows, func(_, d kerneldrops.Drop) bool { return d.Namespace == ns.Inode && d.Last.Before(created) })
 		case t == nil:
 			t = &tally{last: now, at: time.Now()}
 		}
 		over := time.Since(t.at)
 		m.report(countedBursts(t.advance(now, time.Now()), ns, m.untraced == ""), over)
-		m.known[ns.Inode], m.tallies[ns.Inode] = ns, t
+		m.known[ns.Inode], m.tallies[ns.Inode], m.created[ns.Inode] = ns, t, created
 	})
+	maps.DeleteFunc(m.flows, func(_, d kerneldrops.Drop) bool { return m.predates(&d) })
+	return work
 }
 
 // creation returns when a namespace was first mounted or held open. It is zero if nothing holds the file, whose time stamp is
