@@ -48,29 +48,27 @@ func (e *evaluation) setMark(v value) truth {
 // enterTied follows the packet through base chains of one priority. The kernel orders them by the time of their creation, which no
 // listing shows. That matters only if one of them writes the metadata.
 func (w *walk) enterTied(chains []*Chain) {
-	start := *w
-	w.wrote = false
-	for _, c := range chains {
-		w.enterIfSeen(c)
-	}
-	// A drop ends the walk, and so hides what the later chains would have written.
-	orderMatters := len(chains) > 1 && (w.wrote || w.Dropped)
+	start := w.Packet
+	writes := func(c *Chain) bool { return tryChain(c, start).wrote }
+	orderMatters := len(chains) > 1 && slices.ContainsFunc(chains, writes)
 	if !orderMatters {
+		for _, c := range chains {
+			w.enterIfSeen(c)
+		}
 		return
 	}
 
-	*w = start
 	var results []metadata // of the chains that write it; any of them may come last
 	for i, c := range chains {
 		others := slices.Concat(chains[:i], chains[i+1:])
-		w.Packet.metadata = afterAnyOf(others, start.Packet)
+		w.Packet.metadata = afterAnyOf(others, start)
 		w.wrote = false
 		w.enterIfSeen(c)
 		if w.wrote {
 			results = append(results, w.Packet.metadata)
 		}
 	}
-	if len(results) == 0 {
+	if len(results) == 0 { // a chain has dropped the packet first
 		return
 	}
 	w.Packet.metadata = results[0]
@@ -84,12 +82,17 @@ func afterAnyOf(chains []*Chain, p Packet) metadata {
 	for { // each round that changes something makes more of it unknown
 		before := p.metadata
 		for _, c := range chains {
-			w := &walk{Result: Result{Packet: p}}
-			w.enterIfSeen(c)
-			p.metadata = p.metadata.or(w.Packet.metadata)
+			p.metadata = p.metadata.or(tryChain(c, p).Packet.metadata)
 		}
 		if p.metadata.equal(before) {
 			return before
 		}
 	}
+}
+
+// tryChain follows a copy of a packet through one base chain.
+func tryChain(c *Chain, p Packet) *walk {
+	w := &walk{Result: Result{Packet: p}}
+	w.enterIfSeen(c)
+	return w
 }
