@@ -35,7 +35,7 @@ var runElsewhere = map[string]struct{ files, test, call string }{
 	"overlayctl bench --to NODE":     {"bench/internal/nodebench/*_test.go", "func TestBenchTo(", "bench --to"},
 	"sudo make bench":                {"bench/compare/*_test.go", "func TestOverview(", `"--overview"`},
 	"make test":                      {".ci/run", "", "\nphase make test "},
-	"sudo make e2e":                  {".ci/run", "", "\nphase make e2e\n"},
+	"sudo make e2e":                  {".ci/run", "", "\nphase make e2e "},
 }
 
 var inlineCommand = regexp.MustCompile("`((?:sudo|make|go|docker|kubectl|(?:bin/)?overlay(?:ctl|d))\\s[^`]+)`")
