@@ -19,7 +19,27 @@ import (
 )
 
 // An overlay's namespace gets this table of the family bridge. The name of its chain has the size.
-const table, chainPrefix = "overlayd-protect", "mtu_"
+const table, chainPrefix = "overlayd-protect", "clamp_"
+
+// beforeBridgeNetfilter is the priority "filter" of the family bridge. Docker loads br_netfilter, which takes each packet at the
+// priority -1. On Linux 6.1 it then skips the chains of priority 0.
+const beforeBridgeNetfilter = -200
+
+// outdatedClamp is the size of a clamp with another name. That of 0.4.0 has the priority 0, so the plan replaces it.
+const outdatedClamp = -1
+
+// clampOf returns the size to which the chains of the table clamp.
+func clampOf(chains []string) int {
+	if len(chains) == 0 {
+		return 0
+	}
+	number, current := strings.CutPrefix(chains[0], chainPrefix)
+	size, err := strconv.Atoi(number)
+	if !current || err != nil {
+		return outdatedClamp
+	}
+	return size
+}
 
 // read returns the state of the overlay networks. docker is the engine's socket if the containers need their names, or else "".
 func read(ctx context.Context, docker string) (*state, error) {
@@ -32,9 +52,7 @@ func read(ctx context.Context, docker string) (*state, error) {
 	for _, n := range s.overlays() {
 		_ = collect.Enter(n, func() error { // after an error, the plan writes the table, and that reports it
 			chains, err := nft.With(nftables.TableFamilyBridge, table, (*nft.Table).Chains)
-			if len(chains) > 0 {
-				s.clamps[n.Inode], _ = strconv.Atoi(strings.TrimPrefix(chains[0], chainPrefix))
-			}
+			s.clamps[n.Inode] = clampOf(chains)
 			return err
 		})
 	}
@@ -49,8 +67,9 @@ func (c change) apply() error {
 		}
 		want := new(nft.Ruleset)
 		if c.size > 0 {
+			priority := nftables.ChainPriorityRef(beforeBridgeNetfilter)
 			want.Chains = []nft.Chain{{
-				Chain: nft.BaseChain(fmt.Sprint(chainPrefix, c.size), nftables.ChainTypeFilter, nftables.ChainHookForward, nftables.ChainPriorityFilter),
+				Chain: nft.BaseChain(fmt.Sprint(chainPrefix, c.size), nftables.ChainTypeFilter, nftables.ChainHookForward, priority),
 				Rules: func(r *nft.Rules) {
 					for _, limit := range nft.LimitMSS(c.size) {
 						r.Add("clamp the MSS to the path between the nodes", limit)
