@@ -56,7 +56,11 @@ func (l *Lab) changeRules(doing string, edit func(*nftables.Conn)) error {
 
 // addFilterChain adds a base chain that accepts what its rules do not drop.
 func addFilterChain(conn *nftables.Conn, table *nftables.Table, name string, hook *nftables.ChainHook) *nftables.Chain {
-	return conn.AddChain(&nftables.Chain{Name: name, Table: table, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: nftables.ChainPriorityFilter})
+	priority := nftables.ChainPriorityFilter
+	if table.Family == nftables.TableFamilyBridge {
+		priority = nftables.ChainPriorityRef(-200) // that family's "filter"; br_netfilter of Linux 6.1 skips the priority 0
+	}
+	return conn.AddChain(&nftables.Chain{Name: name, Table: table, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: priority})
 }
 
 func (l *Lab) addFilter(conn *nftables.Conn) {

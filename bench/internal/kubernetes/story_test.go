@@ -277,7 +277,7 @@ func (s *story) narrowPath(t *testing.T) {
 		n.sh(t, "ip link set eth0 gso_max_segs 1")
 	}
 	during(t, func() {
-		sh(t, "nft 'add table bridge narrow; add chain bridge narrow f { type filter hook forward priority 0; }; add rule bridge narrow f meta length > 1400 drop'")
+		sh(t, "nft 'add table bridge narrow; add chain bridge narrow f { type filter hook forward priority filter; }; add rule bridge narrow f meta length > 1400 drop'")
 		begin := time.Now()
 		for _, p := range s.web[:2] {
 			awaitOutput(t, p.enter()+"ip link show eth0", "mtu 1350")

@@ -174,7 +174,7 @@ func TestProtect(t *testing.T) {
 	// A hop drops large datagrams and all ICMP. It spares Swarm's own connections, but not the padded SYNs that now measure it.
 	stop()
 	load.Wait()
-	hosttest.Sh(t, "nft 'table bridge hop { chain f { type filter hook forward priority 0; ip protocol icmp drop; ip length > 1350 tcp flags syn drop; ip length > 1350 ip protocol udp drop; }; }'")
+	hosttest.Sh(t, "nft 'table bridge hop { chain f { type filter hook forward priority filter; ip protocol icmp drop; ip length > 1350 tcp flags syn drop; ip length > 1350 ip protocol udp drop; }; }'")
 	defer hosttest.Sh(t, "nft delete table bridge hop")
 	if largeDatagram(h2, h1, time.Second/2) {
 		t.Fatal("the hop lets a large datagram pass")

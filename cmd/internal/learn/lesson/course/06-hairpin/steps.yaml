@@ -274,7 +274,7 @@ steps:
   - title: When the direct path fails
     closed: router
     setup: |
-      on router nft add table bridge subnet '{ chain forward { type filter hook forward priority 0; udp dport 4789 drop; }; }'
+      on router nft add table bridge subnet '{ chain forward { type filter hook forward priority filter; udp dport 4789 drop; }; }'
     ask: |
       Somebody has just closed the VXLAN port inside the subnet. Only the hairpin is left, and its MTU is as low as ever. overlayd
       needs a few seconds to find that out, perhaps fewer than you need to read this. See what it has done:
