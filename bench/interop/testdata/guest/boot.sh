@@ -58,7 +58,10 @@ share "$programs" root
 share "$repository" source
 share test test
 share "${modules%/*}" modules
-/usr/lib/qemu/virtiofsd --socket-path=share.sock -o "source=$PWD/share" -o cache=always -o sandbox=chroot -o log_level=err 2> >(grep -v 'poll revents' >&2) &
+# virtiofsd gets a /run of its own, because it leaves a lock file there.
+unshare --mount sh -c 'mount -t tmpfs none /run && exec "$@"' sh \
+	/usr/lib/qemu/virtiofsd --socket-path=share.sock -o "source=$PWD/share" -o cache=always -o sandbox=chroot -o log_level=err \
+	2> >(grep -v 'poll revents' >&2) &
 until [ -S share.sock ]; do
 	kill -0 $!
 	sleep 0.1

@@ -45,6 +45,8 @@ ln -sf /guest/bin/busybox /sbin/modprobe
 PATH=$(cat /guest/path):/guest/bin
 export PATH HOME=/root
 modprobe -a tun virtio_net # udev would
+# The hosts of a test are namespaces. As on a real host, their containers have to inherit IP forwarding: Docker's balancers need it.
+echo 3 >/proc/sys/net/core/devconf_inherit_init_net
 hostname guest
 ip link set lo up
 
