@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -91,7 +92,10 @@ var probesSent atomic.Uint32
 
 // send reports whether a probe got an answer.
 func (p *attempt) send(payload string) (answered bool) {
-	const patience = time.Second
+	patience := time.Second
+	if os.Getenv(guestEnv) != "" { // an emulated CPU needs longer for a round of probes
+		patience = 5 * time.Second
+	}
 	port := p.port
 	if port == 0 {
 		port = freshPort()

@@ -2,6 +2,7 @@ package hosttest
 
 import (
 	"fmt"
+	"os"
 	"os/exec"
 	"strings"
 	"testing"
@@ -28,10 +29,18 @@ func Sh(t testing.TB, format string, args ...any) string {
 	return out
 }
 
+// Patience is the time limit of one step. It is longer in the guest of `make stock`, whose CPU is emulated.
+func Patience() time.Duration {
+	if os.Getenv("OVERLAYD_TEST_GUEST") != "" {
+		return 6 * time.Minute
+	}
+	return 2 * time.Minute
+}
+
 // Await waits until check succeeds.
 func Await(t testing.TB, what string, check func() error) {
 	t.Helper()
-	for end := time.Now().Add(2 * time.Minute); ; time.Sleep(500 * time.Millisecond) {
+	for end := time.Now().Add(Patience()); ; time.Sleep(500 * time.Millisecond) {
 		if err := check(); err == nil {
 			return
 		} else if time.Now().After(end) {

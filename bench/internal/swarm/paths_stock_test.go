@@ -22,7 +22,7 @@ import (
 const pathsFile = `version: "3.8"
 x-task: &task
   image: shop
-  healthcheck: {test: [CMD, /bin/busybox, test, -e, /tmp/pid], interval: 8s, timeout: 60s, start_period: 60s}
+  healthcheck: {test: [CMD, /bin/busybox, test, -e, /tmp/pid], interval: 12s, timeout: 60s, start_period: 60s}
 x-server: &server
   placement: {constraints: [node.hostname == h2]}
   update_config: {order: start-first, monitor: 500ms}
@@ -53,10 +53,10 @@ networks:
 `
 
 // silentHop carries 1450 bytes between the hosts, and sends no ICMP. Like a VPN's gateway, it clamps the MSS of the connections that
-// it can see. Those inside VXLAN and ESP are hidden from it.
+// it can see. Those inside VXLAN and ESP are hidden from it. br_netfilter, which Docker loads, would skip a chain of priority 0.
 const silentHop = `table bridge hop {
 	chain f {
-		type filter hook forward priority 0
+		type filter hook forward priority filter
 		tcp flags syn tcp option maxseg size > 1410 tcp option maxseg size set 1410
 		ip protocol esp counter
 		ip length > 1450 drop
@@ -122,7 +122,7 @@ func keepsServing(t *testing.T, when string, change func()) {
 			var failures []error
 			requests := 0
 			for last := false; !last; requests++ {
-				<-time.After(time.Second)
+				<-time.After(4 * time.Second) // more load would starve the daemons
 				last = changing.Err() != nil
 				sent := time.Since(began)
 				if err := p.get("large", slowAnswer); err != nil {
@@ -140,16 +140,19 @@ func keepsServing(t *testing.T, when string, change func()) {
 //
 //test:docker
 func TestDockersPaths(t *testing.T) {
-	s := newShop(t, 2)
-	h1 := s.hosts[0]
+	s := newShop(t, 1)
+	h1, h2 := s.hosts[0], s.create(2)
+	h2.sh("docker import %s/shop.tar shop", s.dir)
 	for _, h := range s.hosts { // a veth passes GSO packets of any size
 		h.sh("ip link set eth0 mtu 1500 gso_max_segs 1")
 	}
 	hosttest.Sh(t, "nft '%s'", silentHop)
 	defer hosttest.Sh(t, "nft delete table bridge hop")
+	s.join(h2)
 	s.write("paths.yaml", pathsFile)
 	s.deployStack("paths")
 	s.converged()
+	t.Log(s.docker("stack ps paths"))
 	for _, p := range dockersPaths() {
 		hosttest.Await(t, "a small response by "+p.name, func() error { return p.get("small", 5*time.Second) })
 	}
@@ -161,10 +164,11 @@ func TestDockersPaths(t *testing.T) {
 		return p.get("small", slowAnswer)
 	})
 
+	// The servers get no route MTU from h1, so only its clamp can help at first.
 	for _, h := range s.hosts {
 		h.sh("overlayctl docker protect | grep 'path MTU is 1450'")
+		onEachPath(t, "after protect on "+h.name, func(p path) error { return p.get("large", slowAnswer) })
 	}
-	onEachPath(t, "after protect", func(p path) error { return p.get("large", slowAnswer) })
 	if t.Failed() {
 		return
 	}
@@ -175,12 +179,12 @@ func TestDockersPaths(t *testing.T) {
 		s.awaitPlan()
 	})
 	keepsServing(t, "during the migration", func() {
-		s.migration(h1, "--yes", "0", "All tasks answer on paths_plain-overlayd", "All tasks answer on paths_secret-overlayd")
+		s.migration(h1, "--yes --parallel 1", "0", "All tasks answer on paths_plain-overlayd", "All tasks answer on paths_secret-overlayd")
 	})
 	networks := h1.sh("overlayctl network ls --format '{{.DockerName}} {{.Encrypted}}'")
 	if !strings.Contains(networks, "paths_secret-overlayd true") {
 		t.Errorf("the twin of the encrypted overlay is not encrypted:\n%s", networks)
 	}
-	keepsServing(t, "during the rollback", func() { s.migration(h1, "--yes --rollback", "0") })
+	keepsServing(t, "during the rollback", func() { s.migration(h1, "--yes --parallel 1 --rollback", "0") })
 	s.isAsBefore(original)
 }

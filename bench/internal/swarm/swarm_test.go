@@ -38,7 +38,8 @@ type host struct {
 func (h *host) address() string { return fmt.Sprint("192.0.2.", h.number) }
 
 func (h *host) try(format string, args ...any) (string, error) {
-	return hosttest.Try(fmt.Sprintf(format, args...), strings.Fields(h.Prefix()+"timeout 100")...)
+	limit := hosttest.Patience() * 5 / 6 // so that Await can repeat a command that hangs
+	return hosttest.Try(fmt.Sprintf(format, args...), strings.Fields(fmt.Sprint(h.Prefix(), "timeout ", limit.Seconds()))...)
 }
 
 func (h *host) sh(format string, args ...any) string {
