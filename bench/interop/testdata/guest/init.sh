@@ -26,6 +26,11 @@ if [ ! -e /test ]; then
 	exec switch_root /new /guest/bin/busybox sh /guest/init
 fi
 
+# busybox supplies the programs that the root lacks.
+/guest/bin/busybox --install -s /guest/bin
+read -r path </guest/path
+export PATH="$path:/guest/bin" HOME=/root
+
 mount -t proc proc /proc
 mount -t sysfs sysfs /sys
 mount -t cgroup2 none /sys/fs/cgroup
@@ -39,11 +44,8 @@ ln -s fd/1 /dev/stdout
 ln -s fd/2 /dev/stderr
 sed 's/[a-z_]\+/+&/g' /sys/fs/cgroup/cgroup.controllers >/sys/fs/cgroup/cgroup.subtree_control
 
-# busybox supplies the programs that the root lacks. The kernel loads modules on demand, as on a real host.
-/guest/bin/busybox --install -s /guest/bin
+# The kernel loads modules on demand, as on a real host.
 ln -sf /guest/bin/busybox /sbin/modprobe
-PATH=$(cat /guest/path):/guest/bin
-export PATH HOME=/root
 modprobe -a tun virtio_net # udev would
 # The hosts of a test are namespaces. As on a real host, their containers have to inherit IP forwarding: Docker's balancers need it.
 echo 3 >/proc/sys/net/core/devconf_inherit_init_net
