@@ -17,15 +17,16 @@ import (
 	"github.com/overlayd/overlayd/bench/internal/hosttest"
 )
 
-// pathsFile has a proxy on h1, and a server on h2 for each of Docker's networks. The health check keeps connections away from a task
-// until it listens.
-const pathsFile = `version: "3.8"
+// pathsFile has a proxy on h1, and a server on h2 that has another name on each of Docker's networks.
+//
+// The health check keeps connections away from a task until it listens. Emulation needs seconds for each check, and for each change of
+// a balancer. So a task ignores its stop signal, and serves until it is killed.
+const pathsFile = `version: "3"
 x-task: &task
   image: shop
-  healthcheck: {test: [CMD, /bin/busybox, test, -e, /tmp/pid], interval: 12s, timeout: 60s, start_period: 60s}
-x-server: &server
-  placement: {constraints: [node.hostname == h2]}
-  update_config: {order: start-first, monitor: 500ms}
+  healthcheck: {test: [CMD, /bin/busybox, test, -e, /tmp/pid], timeout: 60s, start_period: 120s, %s}
+  stop_signal: SIGCONT
+  stop_grace_period: 8s
 services:
   proxy:
     <<: *task
@@ -36,21 +37,30 @@ services:
     deploy:
       placement: {constraints: [node.hostname == h1]}
       update_config: {order: start-first, monitor: 500ms}
-  plain:
+  server:
     <<: *task
     command: [/serve, api]
-    networks: [plain]
+    networks: {plain: {aliases: [plain]}, secret: {aliases: [secret]}}
     ports: ["8081:80"]
-    deploy: *server
-  secret:
-    <<: *task
-    command: [/serve, api]
-    networks: [secret]
-    deploy: *server
+    deploy:
+      placement: {constraints: [node.hostname == h2]}
+      update_config: {order: start-first, monitor: 500ms}
 networks:
   plain: {}
   secret: {driver_opts: {encrypted: ""}}
 `
+
+// checkIntervals returns the rest of the health check. From Docker 25 on, the checks can end with the first that passes.
+func checkIntervals(t *testing.T, engineVersion string) string {
+	var major int
+	if _, err := fmt.Sscanf(engineVersion, "%d.", &major); err != nil {
+		t.Fatalf("the version of Docker is %q: %v", engineVersion, err)
+	}
+	if major < 25 {
+		return "interval: 12s"
+	}
+	return "start_interval: 2s, interval: 1h"
+}
 
 // silentHop carries 1450 bytes between the hosts, and sends no ICMP. Like a VPN's gateway, it clamps the MSS of the connections that
 // it can see. Those inside VXLAN and ESP are hidden from it. br_netfilter, which Docker loads, would skip a chain of priority 0.
@@ -149,10 +159,9 @@ func TestDockersPaths(t *testing.T) {
 	hosttest.Sh(t, "nft '%s'", silentHop)
 	defer hosttest.Sh(t, "nft delete table bridge hop")
 	s.join(h2)
-	s.write("paths.yaml", pathsFile)
+	s.write("paths.yaml", fmt.Sprintf(pathsFile, checkIntervals(t, h1.sh("docker version --format {{.Server.Version}}"))))
 	s.deployStack("paths")
 	s.converged()
-	t.Log(s.docker("stack ps paths"))
 	for _, p := range dockersPaths() {
 		hosttest.Await(t, "a small response by "+p.name, func() error { return p.get("small", 5*time.Second) })
 	}
