@@ -18,11 +18,12 @@ const (
 type expansion struct {
 	sizes   map[*yaml.Node]int // of the anchors whose end has been seen
 	aliased int
+	limit   int
 }
 
-// checkAliases refuses aliases beyond MaxAliased, and aliases that contain themselves. It visits each node once.
-func checkAliases(root *yaml.Node) *Error {
-	e := expansion{sizes: make(map[*yaml.Node]int)}
+// checkAliases refuses aliases beyond a limit, and aliases that contain themselves. It visits each node once.
+func checkAliases(root *yaml.Node, limit int) *Error {
+	e := expansion{sizes: make(map[*yaml.Node]int), limit: limit}
 	_, err := e.size(root)
 	return err
 }
@@ -33,8 +34,9 @@ func (e *expansion) size(n *yaml.Node) (int, *Error) {
 		if !complete {
 			return 0, &Error{Line: n.Line, Err: fmt.Errorf("the alias *%s is inside its own anchor, or in another document: move it after the anchored value", n.Value)}
 		}
-		if e.aliased += size; e.aliased > MaxAliased {
-			return 0, &Error{Line: n.Line, Err: fmt.Errorf("the aliases up to here stand for more than %d keys and values, which is the limit: use fewer aliases", MaxAliased)}
+		e.aliased += size
+		if e.aliased > e.limit {
+			return 0, &Error{Line: n.Line, Err: fmt.Errorf("the aliases up to here stand for more than %d keys and values, which is the limit: use fewer aliases", e.limit)}
 		}
 		return size, nil
 	}

@@ -56,25 +56,35 @@ type Decoder struct {
 	Scalar func(dst any) func(text string) error
 	// Defaults is called with a pointer to each new item of a list, before the item is decoded. The field may be nil.
 	Defaults func(item any)
+	// MaxAliased lowers the limit of that name. 0 = it stays.
+	MaxAliased int
 }
 
 // Decode decodes a file into the struct that dst points to. Fields whose keys are absent keep their values. The error is an *Error.
 func (d Decoder) Decode(data []byte, dst any) (Lines, error) {
+	if err := checkSize(data); err != nil {
+		return Lines{}, &Error{Err: err}
+	}
 	var lines Lines
+	if err := d.document(data, &lines, dst); err != nil {
+		return Lines{}, cmp.Or(damage(data), err)
+	}
+	return lines, nil
+}
+
+func (d Decoder) document(data []byte, lines *Lines, dst any) *Error {
 	root, err := parse(data)
-	if err == nil && root != nil {
-		if err = checkAliases(root); err == nil {
-			lines.line = root.Line
-			err = d.value(root, &lines, reflect.ValueOf(dst).Elem(), false)
-		}
+	if err != nil || root == nil {
+		return err
 	}
-	switch {
-	case err == nil:
-		return lines, nil
-	case err.Err == errTooLarge:
-		return Lines{}, err
+	if err := checkAliases(root, cmp.Or(d.MaxAliased, MaxAliased)); err != nil {
+		return err
 	}
-	return Lines{}, cmp.Or(damage(data), err)
+	if err := checkTags(root, data); err != nil {
+		return err
+	}
+	lines.line = root.Line
+	return d.value(root, lines, reflect.ValueOf(dst).Elem(), false)
 }
 
 // Set replaces one key of the struct that dst points to, as a flag does. The error has no line and no key.
@@ -217,7 +227,8 @@ func (d Decoder) list(node *yaml.Node, at *Lines, dst reflect.Value, single bool
 			continue
 		}
 		i := len(at.below)
-		at.below = append(at.below, Lines{line: item.Line})
+		bare := node.Style&yaml.FlowStyle != 0 && item.Kind == yaml.ScalarNode && item.Style == 0
+		at.below = append(at.below, Lines{line: item.Line, bare: bare})
 		if d.Defaults != nil {
 			d.Defaults(dst.Index(i).Addr().Interface())
 		}

@@ -1,4 +1,4 @@
-// Package yamlfile decodes the YAML files that people write: the configuration of overlayd and the scenarios of labs.
+// Package yamlfile decodes the YAML files that people write: the configuration of overlayd, policies and the scenarios of labs.
 //
 // It fills a struct by its `yaml` tags. An unknown key, a repeated key and a value of the wrong kind are each an *Error with the line,
 // the key and a remedy. yaml.v3 parses the file. This package walks the nodes itself, because yaml.v3 does not keep the lines of what
@@ -6,6 +6,7 @@
 //
 //   - parse.go: the size limit, documents, and the causes of syntax errors
 //   - aliases.go: the limit on aliases
+//   - tags.go: the refusal of tags
 //   - decode.go: mappings, merge keys and lists
 //   - scalar.go: numbers, booleans and addresses
 //   - lines.go: the line of each key, for errors that the caller finds

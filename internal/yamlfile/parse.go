@@ -21,7 +21,47 @@ import (
 // MaxSize limits a file, in bytes. It is enough for some hundred thousand static endpoints.
 const MaxSize = 32 << 20
 
-var errTooLarge = fmt.Errorf("it is larger than %d MiB; is it the right file?", MaxSize>>20)
+// MaxValues limits the keys and values of a file. The parser needs about 200 bytes for each, and two bytes of text can be one.
+const MaxValues = 4_000_000
+
+var (
+	errTooLarge      = fmt.Errorf("it is larger than %d MiB; is it the right file?", MaxSize>>20)
+	errTooManyValues = fmt.Errorf("it has more than %d keys and values, which is the limit; is it the right file?", MaxValues)
+)
+
+// checkSize applies the limits before the parser runs. It estimates the values by the punctuation that introduces them.
+func checkSize(data []byte) error {
+	if len(data) > MaxSize {
+		return errTooLarge
+	}
+	if len(data) < MaxValues {
+		return nil
+	}
+	values := 0
+	for line := range bytes.Lines(asUTF8(data)) {
+		line = bytes.TrimSpace(line)
+		if len(line) == 0 || line[0] == '#' {
+			continue
+		}
+		values++
+		for _, mark := range []string{",", "[", "{", ": ", "- "} {
+			values += bytes.Count(line, []byte(mark))
+		}
+	}
+	if values > MaxValues {
+		return errTooManyValues
+	}
+	return nil
+}
+
+// asUTF8 removes a byte order mark, and converts from the encoding that it names.
+func asUTF8(data []byte) []byte {
+	text, _, err := transform.Bytes(encodings.BOMOverride(transform.Nop), data)
+	if err != nil {
+		return data
+	}
+	return text
+}
 
 // Read reads a file of at most MaxSize bytes.
 func Read(r io.Reader) ([]byte, error) {
@@ -34,9 +74,6 @@ func Read(r io.Reader) ([]byte, error) {
 
 // parse returns the only document that is not empty, or nil if there is none.
 func parse(data []byte) (*yaml.Node, *Error) {
-	if len(data) > MaxSize {
-		return nil, &Error{Err: errTooLarge}
-	}
 	var root *yaml.Node
 	for dec := yaml.NewDecoder(bytes.NewReader(data)); ; {
 		var doc yaml.Node
@@ -101,11 +138,8 @@ var hardSpace = lazyregexp.MustCompile(`^[\s-]*([\w"']+:)?[\x{A0}\x{2007}\x{202F
 // damage looks for what an editor, a web page or a terminal has done to a file that does not decode. The parser reports such damage
 // without a line, or at a later one. It returns nil if it finds nothing.
 func damage(data []byte) *Error {
-	if text, _, err := transform.Bytes(encodings.BOMOverride(transform.Nop), data); err == nil {
-		data = text
-	}
 	number := 0
-	for line := range bytes.Lines(data) {
+	for line := range bytes.Lines(asUTF8(data)) {
 		number++
 		what := ""
 		control := bytes.IndexFunc(line, func(r rune) bool { return unicode.IsControl(r) && !strings.ContainsRune("\t\r\n\u0085", r) })
