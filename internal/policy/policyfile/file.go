@@ -1,16 +1,22 @@
 package policyfile
 
 import (
+	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
 
+	"github.com/overlayd/overlayd/internal/lazyregexp"
 	"github.com/overlayd/overlayd/internal/policy"
 	"github.com/overlayd/overlayd/internal/yamlfile"
 )
 
 // MaxSpec bounds the stored form of one policy, in bytes.
 const MaxSpec = 32 << 10
+
+// maxAliased is the limit on what the aliases of a file stand for. One request changes fewer values.
+const maxAliased = 200_000
 
 // File is the content of a file.
 type File struct {
@@ -38,12 +44,9 @@ func Parse(data []byte) (*File, error) {
 		Network  string       `yaml:"network"`
 		Policies []definition `yaml:"policies"`
 	}
-	lines, err := yamlfile.Decoder{RequireValues: true}.Decode(data, &raw)
+	lines, err := yamlfile.Decoder{RequireValues: true, MaxAliased: maxAliased}.Decode(data, &raw)
 	if err != nil {
-		if k, _ := errors.AsType[*yamlfile.Error](err); k != nil && strings.Contains(k.Key, "apiVersion") {
-			k.Err = errors.New("this is a Kubernetes object: apply it with kubectl")
-		}
-		return nil, err
+		return nil, cmp.Or(refuseKubernetes(data), err)
 	}
 	fail := func(key string, err error) (*File, error) {
 		line, _ := lines.Find(key)
@@ -68,6 +71,9 @@ func Parse(data []byte) (*File, error) {
 		seen[d.Name] = true
 		d.keepNulls(func(key string) bool { _, is := lines.Find(at + "." + key); return is })
 		p, bad := d.policy()
+		if bad == nil {
+			bad = d.ambiguity(&p, func(key string) bool { return lines.Bare(at + "." + key) })
+		}
 		if bad != nil {
 			return fail(at+"."+bad.Key, bad.Err)
 		}
@@ -80,6 +86,20 @@ func Parse(data []byte) (*File, error) {
 		}
 	}
 	return f, nil
+}
+
+// apiVersion finds the key that every Kubernetes object has, in YAML or JSON.
+var apiVersion = lazyregexp.MustCompile(`(?m)^([^#\n]*[ {,"'])?apiVersion["']?:`)
+
+// refuseKubernetes returns an error if a file has a Kubernetes object.
+func refuseKubernetes(data []byte) error {
+	data = bytes.TrimPrefix(data, []byte("\ufeff"))
+	at := apiVersion.FindStringSubmatchIndex(string(data))
+	if at == nil {
+		return nil
+	}
+	line := 1 + bytes.Count(data[:at[0]], []byte("\n"))
+	return &yamlfile.Error{Line: line, Key: "apiVersion", Err: errors.New("this is a Kubernetes object: apply it with kubectl")}
 }
 
 // keepNulls turns a key without a value into an empty list. Someone who deletes the last item does not mean "all".

@@ -54,33 +54,81 @@ func TestParse(t *testing.T) {
 func TestRefusalsHaveTheirLines(t *testing.T) {
 	rule := func(lines ...string) []byte { return file(append([]string{"select: db", "ingress:"}, lines...)...) }
 	for want, data := range map[string][]byte{
-		"line 1: network: give the name":                            {},
-		"line 1: policies: there is none":                           []byte("network: blue"),
-		"line 1: apiVersion: this is a Kubernetes object":           []byte("apiVersion: networking.k8s.io/v1"),
-		"line 3: policies[0].ingress: the policy has no effect":     file("select: db"),
-		"line 3: policies[0].select: it is empty":                   file("ingress: []"),
-		`line 4: policies[0].select: "hosts" does not select`:       file("select: hosts", "ingress: []"),
-		`line 4: policies[0].select: "api web" has two names`:       file("select: api web", "ingress: []"),
-		"line 5: policies[0].ingres: ":                              file("select: db", "ingres: []"),
-		"line 5: policies[0].mode: ":                                file("select: db", "mode: audti", "ingress: []"),
-		"line 6: policies[0].ingress[0].from: the rule has no peer": rule("- "),
-		"line 7: policies[0].ingress[0].from: the rule has no peer": rule("- ports: [80]", "  from: []"),
-		"line 7: policies[0].ingress[0].ports: the list is empty":   rule("- from: api", "  ports:"),
-		"line 6: policies[0].ingress[0].to: ":                       rule("- to: api"),
-		`line 9: policies[0].ingress[0].ports[1]: "65536" is not`:   rule("- from: api", "  ports:", "  - 80", "  - 65536"),
-		`ports[0]: "9-1" is not a port`:                             rule("- {from: api, ports: 9-1}"),
-		`ports[0]: "0" is not a port`:                               rule("- {from: api, ports: 0}"),
-		`ports[0]: "8/icmp" is not a port`:                          rule("- {from: api, ports: 8/icmp}"),
-		"from[0]: 10.0.0.1/8 has host bits set":                     rule("- from: 10.0.0.1/8"),
-		`from[0]: "10.0.0" is not a block`:                          rule("- from: 10.0.0"),
-		`from[0]: "api:80" is not a block`:                          rule(`- from: "api:80"`),
-		"from[0]: 11.0.0.0/16 is not a part of 10.0.0.0/8":          rule("- from: 10.0.0.0/8 except 11.0.0.0/16"),
-		`from[0]: "a=\x1b" is not a label`:                          rule(`- from: "a=\e"`),
-		"line 6: policies[1].name: the file has a policy p already": append(file("select: db", "ingress: []"), "  - {name: p, select: db, egress: []}"...),
-		"line 3: policies[0]: it has more than 32 KiB":              rule("- from: [" + strings.Repeat("10.100.100.100,", 2000) + "api]"),
+		"line 1: network: give the name":                                          {},
+		"line 1: policies: there is none":                                         []byte("network: blue"),
+		"line 1: apiVersion: this is a Kubernetes object":                         []byte("apiVersion: networking.k8s.io/v1"),
+		"line 3: policies[0].ingress: the policy has no effect":                   file("select: db"),
+		"line 3: policies[0].select: it is empty":                                 file("ingress: []"),
+		`line 4: policies[0].select: "hosts" does not select`:                     file("select: hosts", "ingress: []"),
+		`line 4: policies[0].select: "api web" has two names`:                     file("select: api web", "ingress: []"),
+		"line 5: policies[0].ingres: ":                                            file("select: db", "ingres: []"),
+		"line 5: policies[0].mode: ":                                              file("select: db", "mode: audti", "ingress: []"),
+		"line 6: policies[0].ingress[0].from: the rule has no peer":               rule("- "),
+		"line 7: policies[0].ingress[0].from: the rule has no peer":               rule("- ports: [80]", "  from: []"),
+		"line 7: policies[0].ingress[0].ports: the list is empty":                 rule("- from: api", "  ports:"),
+		"line 6: policies[0].ingress[0].to: ":                                     rule("- to: api"),
+		`line 9: policies[0].ingress[0].ports[1]: "65536" is not`:                 rule("- from: api", "  ports:", "  - 80", "  - 65536"),
+		`ports[0]: "9-1" is not a port`:                                           rule("- {from: api, ports: 9-1}"),
+		`ports[0]: "0" is not a port`:                                             rule("- {from: api, ports: 0}"),
+		`ports[0]: "8/icmp" is not a port`:                                        rule("- {from: api, ports: 8/icmp}"),
+		"from[0]: 10.0.0.1/8 has host bits set":                                   rule("- from: 10.0.0.1/8"),
+		`from[0]: "10.0.0" is not a block`:                                        rule("- from: 10.0.0"),
+		`from[0]: a file has a key for ports: write {from: ["api"], ports: [80]}`: rule(`- from: "api:80"`),
+		"line 2: apiVersion: this is a Kubernetes object":                         []byte("kind: NetworkPolicy\napiVersion: networking.k8s.io/v1\n---\nkind: Pod"),
+		"line 3: apiVersion: this is a Kubernetes object":                         []byte("{\n\"kind\": \"List\",\n  \"apiVersion\": \"v1\"}"),
+		`line 6: YAML reads "!" as a tag`:                                         rule("- from: ! guest"),
+		"line 6: policies[0].ingress[0].from[2]: 10.2.0.0/16 is allowed":          rule("- from: [api, 10.0.0.0/8 except 10.1.0.0/16, 10.2.0.0/16]"),
+		"write `fd00::/8 except fd01::/16 fd02::/16`":                             file("select: db", "egress: [{to: [fd00::/8 except fd01::/16,", "  fd02::/16]}]"),
+		"select: no container has both tier=a and tier=b":                         file("select: tier=a tier=b", "ingress: []"),
+		"from[0]: no container has both tier=a and tier=b":                        rule("- from: tier=a tier=b"),
+		"stand for more than 200000 keys":                                         rule("- &r {from: ["+strings.Repeat("a,", 1900)+"a]}", strings.Repeat("- *r\n    ", 1900)),
+		"from[0]: 11.0.0.0/16 is not a part of 10.0.0.0/8":                        rule("- from: 10.0.0.0/8 except 11.0.0.0/16"),
+		`from[0]: "a=\x1b" is not a label`:                                        rule(`- from: "a=\e"`),
+		"line 6: policies[1].name: the file has a policy p already":               append(file("select: db", "ingress: []"), "  - {name: p, select: db, egress: []}"...),
+		"line 3: policies[0]: it has more than 32 KiB":                            rule("- from: [" + strings.Repeat("10.100.100.100,", 2000) + "api]"),
 	} {
 		if f, err := Parse(data); f != nil || !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%.200q: %v, want %s", data, err, want)
+		}
+	}
+}
+
+// TestDoubt has the forms that a file may have. Doubt names those that a stored policy cannot tell from the refused one.
+func TestDoubt(t *testing.T) {
+	for peers, doubtful := range map[string]bool{
+		"[10.0.0.0/8 except 10.1.0.0/16, 10.1.2.0/24]":              false,
+		"[10.0.0.0/8 except 10.1.0.0/16, 192.0.2.0/24, api]":        false,
+		"[10.2.0.0/16, 10.0.0.0/8 except 10.1.0.0/16]":              false,
+		`["10.0.0.0/8 except 10.1.0.0/16", "10.2.0.0/16"]`:          true,
+		"\n      - 10.0.0.0/8 except 10.1.0.0/16\n      - 10.2.0.7": true,
+	} {
+		f, err := Parse(file("select: db", "ingress:", "- from: "+peers))
+		if err != nil {
+			t.Errorf("%s: %v", peers, err)
+			continue
+		}
+		if err := Doubt(&f.Policies[0].Policy); (err != nil) != doubtful {
+			t.Errorf("%s: %v", peers, err)
+		}
+	}
+	const stored = `{"select":"db","ingress":[{"from":["10.0.0.0/8 except 10.1.0.0/16","10.2.0.0/16"]}]}`
+	if p, err := Load("n", "p", stored); err != nil || len(p.Rules[policy.Ingress][0].Peers) != 2 {
+		t.Errorf("a stored policy is loaded as %s, %v", text(p), err)
+	}
+}
+
+func TestDoubtfulLabels(t *testing.T) {
+	for label, refused := range map[string]bool{
+		"10.0.0.0/8 except 10.1.0.0/16, 10.2.0.0/16":        true,
+		"10.0.0.0/8 except 10.1.0.0/16, 10.2.0.0/16:80":     true,
+		"10.0.0.0/8 except 10.1.0.0/16:80, 10.2.0.0/16:443": false,
+		"10.0.0.0/8 except 10.1.0.0/16 10.2.0.0/16, api":    false,
+	} {
+		stated, _ := FromLabels(map[string]string{IngressLabel: label}, func(string) bool { return false })
+		spec, err := RefuseDoubtful(stated)
+		p, _ := Load("", "", spec)
+		if closed := text(p) == "containers; ingress"; closed != refused || (err != nil) != refused {
+			t.Errorf("%s: %s, %v", label, text(p), err)
 		}
 	}
 }

@@ -54,6 +54,23 @@ func FromLabels(labels map[string]string, inherited func(key string) bool) (spec
 	return d.spec(), nil
 }
 
+// Enforces reports whether labels state a policy that is not in audit mode.
+func Enforces(labels map[string]string) bool {
+	spec, _ := FromLabels(labels, func(string) bool { return false }) // a mistake gives a policy too
+	p, err := Load("", "", spec)
+	return err == nil && !p.Audit
+}
+
+// RefuseDoubtful checks a spec of FromLabels for a container that does not have it yet. With an error, the result allows no ingress.
+func RefuseDoubtful(spec string) (string, error) {
+	p, _ := Load("", "", spec) // FromLabels has checked it
+	if err := LabelDoubt(&p); err != nil {
+		closed := &definition{Select: Containers, Ingress: []ingress{}}
+		return closed.spec(), fmt.Errorf("the label %q: %w", IngressLabel, err)
+	}
+	return spec, nil
+}
+
 // parseIngress reads a list of PEER[:PORT] with commas, or the word none.
 func parseIngress(text string) ([]ingress, error) {
 	rules := []ingress{}

@@ -1,6 +1,7 @@
 package policyfile
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -46,7 +47,7 @@ func errorAt(key string, err error) *yamlfile.Error { return &yamlfile.Error{Key
 // policy returns an error whose Key is relative to d.
 func (d *definition) policy() (p policy.Policy, bad *yamlfile.Error) {
 	var err error
-	if p.Selector, err = parseSelector(d.Select); err != nil {
+	if p.Selector, err = ParseSelector(d.Select); err != nil {
 		return p, errorAt("select", err)
 	}
 	if p.Audit = d.Mode == Audit; !p.Audit && d.Mode != "" && d.Mode != Enforce {
@@ -80,7 +81,7 @@ func addRule(p *policy.Policy, d policy.Direction, at, peersKey string, r ingres
 	for i, text := range r.Peers {
 		peers, err := parsePeers(text)
 		if err != nil {
-			return errorAt(fmt.Sprintf("%s%s[%d]", at, peersKey, i), err)
+			return errorAt(fmt.Sprintf("%s%s[%d]", at, peersKey, i), cmp.Or(misplacedPort(peersKey, text), err))
 		}
 		rule.Peers = append(rule.Peers, peers...)
 	}
@@ -96,6 +97,15 @@ func addRule(p *policy.Policy, d policy.Direction, at, peersKey string, r ingres
 	}
 	p.Rules[d] = append(p.Rules[d], rule)
 	return nil
+}
+
+// misplacedPort returns an error if a peer has a port, as in a label.
+func misplacedPort(peersKey, text string) error {
+	rules, err := parseIngress(text)
+	if err != nil || len(rules) != 1 || rules[0].Ports == nil {
+		return nil
+	}
+	return fmt.Errorf("a file has a key for ports: write {%s: [%.80q], ports: [%.20s]}", peersKey, rules[0].Peers[0], rules[0].Ports[0])
 }
 
 // Load returns the policy of a spec. With an error it returns one that isolates all containers and allows nothing.

@@ -26,8 +26,8 @@ func isName(text string, limit int, more string) bool {
 // isNumeric reports whether a word is a mistyped IPv4 address, or a port in the place of a peer.
 func isNumeric(word string) bool { return strings.Trim(word, "0123456789.") == "" }
 
-// parseSelector reads a name, labels, both, or Containers.
-func parseSelector(text string) (s policy.Selector, err error) {
+// ParseSelector reads a name, labels, both, or Containers.
+func ParseSelector(text string) (s policy.Selector, err error) {
 	words := strings.Fields(text)
 	if len(words) == 0 {
 		return s, errors.New("it is empty: give a name such as api, a label such as tier=db, or the word " + Containers)
@@ -63,7 +63,7 @@ func parsePeers(text string) ([]policy.Peer, error) {
 	case len(words) == 1 && words[0] == anywhere:
 		return []policy.Peer{{Block: netip.PrefixFrom(netip.IPv4Unspecified(), 0)}, {Block: netip.PrefixFrom(netip.IPv6Unspecified(), 0)}}, nil
 	case len(words) == 0 || strings.Contains(words[0], "=") || !strings.ContainsAny(words[0], "/:") && !isNumeric(words[0]):
-		s, err := parseSelector(text)
+		s, err := ParseSelector(text)
 		return []policy.Peer{{Subjects: s}}, err
 	}
 	block, err := parseBlock(words[0])
