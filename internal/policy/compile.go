@@ -190,9 +190,9 @@ func (c *compiler) named(p Port, d Direction) string {
 
 // subtract returns the addresses of a block that are in none of the exceptions, in ascending order.
 func subtract(block netip.Prefix, except []netip.Prefix) (out []Range) {
-	rest := rangeOf(block)
+	rest := RangeOf(block)
 	for _, p := range slices.SortedFunc(slices.Values(except), func(a, b netip.Prefix) int { return a.Masked().Addr().Compare(b.Masked().Addr()) }) {
-		hole := rangeOf(p)
+		hole := RangeOf(p)
 		if !p.Overlaps(block) || hole.Last.Less(rest.First) {
 			continue
 		}
@@ -207,7 +207,8 @@ func subtract(block netip.Prefix, except []netip.Prefix) (out []Range) {
 	return append(out, rest)
 }
 
-func rangeOf(p netip.Prefix) Range {
+// RangeOf returns the addresses of a prefix.
+func RangeOf(p netip.Prefix) Range {
 	last := p.Addr().AsSlice()
 	for bit := p.Bits(); bit >= 0 && bit < 8*len(last); bit++ {
 		last[bit/8] |= 0x80 >> (bit % 8)

@@ -115,7 +115,7 @@ func Bridged(filter *policy.Filter, br Bridge) *nft.Ruleset {
 			rules.Add("a segment for a client, which cannot open a connection", tcpFlags(ack),
 				between(nft.DestinationPort(), nft.U16(firstEphemeral), nft.U16(1<<16-1)), accept)
 		}
-		rules.Add("", ifname(device), b.dispatch(portSet("isolated_"+d.String()), d, port))
+		rules.Add("", ifname(device), b.dispatch(portSet(isolatedMap(d)), d, port))
 		b.chain(baseChain(d, bridgeFilter), nil, func(r *nft.Rules) { *r = rules })
 	}
 	return &b.Ruleset
@@ -145,10 +145,42 @@ func (b *builder) track(br Bridge, port func(*policy.Isolated) []string, pairs n
 		return []expr.Any{&expr.Lookup{SourceRegister: 1, SetName: set, Invert: true}}
 	}
 	destination := nft.Field{Base: expr.PayloadBaseLLHeader, Size: 6}
+	groupBit := func(value byte) []expr.Any {
+		return nft.Masked(nft.Field{Base: expr.PayloadBaseLLHeader, Size: 1}.Load(), []byte{1}, []byte{value})
+	}
+	b.trackGroupFragments(br.Subnets)
 	b.chain(nft.BaseChain(Prefix+"track", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, new(bridgeRaw)), br.Subnets, func(r *nft.Rules) {
-		r.Add("neither end has a policy", ifname(expr.MetaKeyIIFNAME), notIn(from.Name), []expr.Any{destination.Load()}, notIn(to.Name), notrack, accept)
+		r.Add("neither end has a policy", groupBit(0), ifname(expr.MetaKeyIIFNAME), notIn(from.Name), []expr.Any{destination.Load()}, notIn(to.Name), notrack, accept)
+		r.Add("", groupBit(1), ifname(expr.MetaKeyIIFNAME), notIn(from.Name), goTo(groupChain))
 		*r = append(*r, pairs...)
 	})
+}
+
+const groupChain = Prefix + "track_group"
+
+// trackGroupFragments adds the chain for multicast and broadcast frames of senders without a policy. Such a frame may reach an isolated
+// subject, and only the first fragment of a datagram has its port. So conntrack has to reassemble fragments. It skips all other frames.
+func (b *builder) trackGroupFragments(subnets []netip.Prefix) {
+	groups := []netip.Prefix{netip.MustParsePrefix("224.0.0.0/3"), netip.MustParsePrefix("ff00::/8")} // the first has 255.255.255.255
+	for _, subnet := range subnets {
+		if subnet.Addr().Is4() {
+			groups = append(groups, netip.PrefixFrom(policy.RangeOf(subnet).Last, 32))
+		}
+	}
+	b.chain(nftables.Chain{Name: groupChain}, subnets, func(r *nft.Rules) {
+		for _, group := range groups {
+			f := family{group.Addr()}
+			r.Add("reassemble a fragment", b.is(f), fragment(f), nft.Destination(f.Addr).Within(group), accept)
+		}
+		r.Add("", notrack, accept)
+	})
+}
+
+func fragment(f family) []expr.Any {
+	if f.Is4() {
+		return nft.Not(whole(f))
+	}
+	return nft.Network(6, 1).Is(unix.IPPROTO_FRAGMENT)
 }
 
 // Tracking returns a table of the family inet. br_netfilter passes bridged packets through it, and it marks those of open connections.

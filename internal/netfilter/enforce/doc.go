@@ -7,5 +7,5 @@
 // (routed.go). On a bridged one they are a table of the bridge namespace, and find it by its port (bridged.go). That covers
 // multicast, and link-local and floating addresses. pairs.go tracks TCP there in place of conntrack.
 //
-// The functions that return rules are pure. ForgetPairs and Denials use a table in the kernel. Linux only.
+// The functions that return rules are pure. ForgetPairs, Isolated and Denials use a table in the kernel. Linux only.
 package enforce
