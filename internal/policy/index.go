@@ -80,3 +80,19 @@ func (x *index) candidates(group string, s *Selector) []*Subject {
 	}
 	return fewest
 }
+
+// Finder looks up the subjects of a world. The world must not change meanwhile.
+type Finder struct{ index *index }
+
+// NewFinder indexes a world for the selectors of its policies.
+func NewFinder(w *World) Finder { return Finder{newIndex(w)} }
+
+// Find returns the subjects of a group that one of those selectors matches. An ID finds only a local subject.
+func (f Finder) Find(group string, s *Selector) (found []*Subject) {
+	for _, subject := range f.index.candidates(group, s) {
+		if s.matches(subject) {
+			found = append(found, subject)
+		}
+	}
+	return found
+}

@@ -1,0 +1,336 @@
+package coverage
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/overlayd/overlayd/internal/policy"
+	"github.com/overlayd/overlayd/internal/policy/policyfile"
+)
+
+// Kind is a way in which a policy fails to hold. The values appear in the API and in metrics.
+type Kind string
+
+// The values of Kind. The comments say what Gap.Detail has.
+const (
+	OtherNetwork   Kind = "other_network"   // a network of another driver, or an interface
+	OpenNetwork    Kind = "open_network"    // one of overlayd's networks on which no policy isolates the container
+	GatewayEgress  Kind = "gateway_egress"  // docker_gwbridge carries the container's egress
+	GatewayOpen    Kind = "gateway_open"    // containers reach each other on docker_gwbridge
+	GatewayHost    Kind = "gateway_host"    // the host reaches the container on docker_gwbridge
+	PublishedPort  Kind = "published_port"  // the ports
+	ImageLabel     Kind = "image_label"     // the selector
+	LabelsLost     Kind = "labels_lost"     // the selector
+	SelectsNothing Kind = "selects_nothing" // the selector
+	NoNetwork      Kind = "no_network"
+	Doubtful       Kind = "doubtful_form" // what is allowed, and how to write it
+	NotEnforced    Kind = "not_enforced"  // why the node does not enforce
+	Unknown        Kind = "unknown"       // why overlayd cannot tell
+)
+
+// Intended reports whether a healthy setup may have gaps of this kind.
+func (k Kind) Intended() bool {
+	return k == OpenNetwork || k == GatewayHost || k == PublishedPort || k == NoNetwork
+}
+
+// Gap is a difference between a policy and what is in force.
+type Gap struct {
+	Kind       Kind
+	Network    string // "" for a label of a container that has none of overlayd's networks
+	Policy     string // as Title returns it
+	Detail     string
+	Containers []string // sorted
+	Nodes      []string // sorted; the caller sets those of the gaps of containers
+}
+
+// Snapshot is the input of Gaps.
+type Snapshot struct {
+	// Worlds has the networks with policies, by name.
+	Worlds map[string]*policy.World
+	// Complete names the Worlds whose policies are checked too. Each must have the containers of all hosts.
+	Complete   []string
+	Waiting    []policy.Policy // their networks do not exist
+	Containers []Container
+	Nodes      []Node
+}
+
+// Container has all interfaces of a container.
+type Container struct {
+	Name string
+	// Label means that it has a policy label which is not in audit mode.
+	Label bool
+	// Subjects has one entry for each of overlayd's networks that it is on.
+	Subjects []policy.Subject
+	// Foreign has its other networks, as in "Docker's network legacy".
+	Foreign     []string
+	Gateway     Gateway
+	Ports       []string      // the published ones that do not pass a policy
+	ImageLabels policy.Labels // which do not count
+	LabelsLost  bool
+	// Unknown says why Foreign, Gateway and Ports may be incomplete, or is "".
+	Unknown string
+}
+
+// Gateway says whether a container has an interface on docker_gwbridge.
+type Gateway int
+
+// The values of Gateway.
+const (
+	NoGateway       Gateway = iota
+	IsolatedGateway         // the bridge keeps its containers apart, which is Docker's default
+	SharedGateway
+)
+
+// Node is a host that has not confirmed that it enforces the policies.
+type Node struct {
+	Name     string
+	Kind     Kind // NotEnforced or Unknown
+	Why      string
+	Subjects []policy.Subject // its containers, as far as they are known
+}
+
+// Title names a policy of a bridged network.
+func Title(p *policy.Policy) string {
+	if p.Selector.ID != "" {
+		return labelTitle
+	}
+	return "policy " + p.Name
+}
+
+const labelTitle = "label " + policyfile.IngressLabel
+
+// Gaps returns all gaps, merged and sorted.
+func Gaps(s *Snapshot) []Gap {
+	var gaps []Gap
+	for _, network := range s.Complete {
+		gaps = append(gaps, ofWorld(s.Worlds[network])...)
+	}
+	for i := range s.Waiting {
+		p := &s.Waiting[i]
+		gaps = append(gaps, Gap{Kind: NoNetwork, Network: p.Group, Policy: Title(p)})
+		gaps = append(gaps, ofForm(p)...)
+	}
+	for i := range s.Containers {
+		c := &s.Containers[i]
+		for _, g := range slices.Concat(s.waysAround(c), s.missed(c)) {
+			g.Containers = []string{c.Name}
+			gaps = append(gaps, g)
+		}
+	}
+	for _, n := range s.Nodes {
+		gaps = append(gaps, s.ofNode(&n)...)
+	}
+	return Merge(gaps)
+}
+
+// ofWorld checks the policies of a network. A network without containers has nothing to protect.
+func ofWorld(w *policy.World) (gaps []Gap) {
+	populated := slices.ContainsFunc(w.Subjects, func(s policy.Subject) bool { return !s.Host })
+	finder := policy.NewFinder(w)
+	for i := range w.Policies {
+		p := &w.Policies[i]
+		if populated && p.Selector.ID == "" {
+			gaps = append(gaps, OfPolicy(p, len(finder.Find(p.Group, &p.Selector)))...)
+		} else {
+			gaps = append(gaps, ofForm(p)...)
+		}
+	}
+	return gaps
+}
+
+// OfPolicy checks one policy that selects a number of containers.
+func OfPolicy(p *policy.Policy, selected int) []Gap {
+	gaps := ofForm(p)
+	if selected == 0 {
+		gaps = append(gaps, Gap{Kind: SelectsNothing, Network: p.Group, Policy: Title(p), Detail: p.Selector.Text(policyfile.Containers)})
+	}
+	return gaps
+}
+
+func ofForm(p *policy.Policy) []Gap {
+	doubt := policyfile.Doubt(p)
+	var containers []string
+	if p.Selector.ID != "" {
+		doubt, containers = policyfile.LabelDoubt(p), []string{p.Name}
+	}
+	if doubt == nil {
+		return nil
+	}
+	return []Gap{{Kind: Doubtful, Network: p.Group, Policy: Title(p), Detail: doubt.Error(), Containers: containers}}
+}
+
+// protection is what the policies of one network promise for a container.
+type protection struct {
+	network, policy string
+	isolates        [2]bool
+}
+
+// protection names the first policy that isolates a subject. Policies in audit mode promise nothing.
+func (s *Snapshot) protection(subject *policy.Subject) protection {
+	out := protection{network: subject.Group}
+	w := s.Worlds[subject.Group]
+	if w == nil {
+		return out
+	}
+	for i := range w.Policies {
+		p := &w.Policies[i]
+		if p.Audit || !p.Selects(subject) {
+			continue
+		}
+		out.policy = cmp.Or(out.policy, Title(p))
+		for d, isolates := range p.Isolates {
+			out.isolates[d] = out.isolates[d] || isolates
+		}
+	}
+	return out
+}
+
+// Protected reports whether a policy is declared for a container.
+func (s *Snapshot) Protected(c *Container) bool {
+	return c.Label || slices.ContainsFunc(c.Subjects, func(x policy.Subject) bool { return s.protection(&x).policy != "" })
+}
+
+// waysAround lists the interfaces of a protected container that no policy covers.
+func (s *Snapshot) waysAround(c *Container) (gaps []Gap) {
+	var protections []protection
+	var open []string
+	for i := range c.Subjects {
+		p := s.protection(&c.Subjects[i])
+		switch {
+		case p.policy != "":
+			protections = append(protections, p)
+		case !c.Label: // a label applies on all of overlayd's networks
+			open = append(open, p.network)
+		}
+	}
+	if c.Label && len(protections) == 0 {
+		protections = []protection{{policy: labelTitle, isolates: [2]bool{policy.Ingress: true}}}
+	}
+	for _, p := range protections {
+		add := func(kind Kind, detail string) {
+			gaps = append(gaps, Gap{Kind: kind, Network: p.network, Policy: p.policy, Detail: detail})
+		}
+		for _, network := range c.Foreign {
+			add(OtherNetwork, network)
+		}
+		for _, network := range open {
+			add(OpenNetwork, network)
+		}
+		if c.Unknown != "" {
+			add(Unknown, c.Unknown)
+		}
+		if p.isolates[policy.Egress] && c.Gateway != NoGateway {
+			add(GatewayEgress, "")
+		}
+		if !p.isolates[policy.Ingress] {
+			continue
+		}
+		switch c.Gateway {
+		case IsolatedGateway:
+			add(GatewayHost, "")
+		case SharedGateway:
+			add(GatewayOpen, "")
+		}
+		if len(c.Ports) > 0 {
+			add(PublishedPort, strings.Join(c.Ports, ", "))
+		}
+	}
+	return gaps
+}
+
+// missed lists the policies that do not select a container, although their authors would expect that.
+func (s *Snapshot) missed(c *Container) (gaps []Gap) {
+	if len(c.ImageLabels) == 0 && !c.LabelsLost {
+		return nil
+	}
+	for _, subject := range c.Subjects {
+		w := s.Worlds[subject.Group]
+		if w == nil {
+			continue
+		}
+		withImage := subject
+		withImage.Labels = policy.Labels{}
+		maps.Copy(withImage.Labels, c.ImageLabels)
+		maps.Copy(withImage.Labels, subject.Labels)
+		for i := range w.Policies {
+			p := &w.Policies[i]
+			g := Gap{Network: p.Group, Policy: Title(p)}
+			switch {
+			case p.Selects(&subject):
+				continue
+			case p.Selects(&withImage):
+				g.Kind = ImageLabel
+			case c.LabelsLost && maySelect(p, subject):
+				g.Kind = LabelsLost
+			default:
+				continue
+			}
+			g.Detail = p.Selector.Text(policyfile.Containers)
+			gaps = append(gaps, g)
+		}
+	}
+	return gaps
+}
+
+// maySelect reports whether a policy would select a subject that had suitable values for the labels which it lacks.
+func maySelect(p *policy.Policy, subject policy.Subject) bool {
+	labels := policy.Labels{}
+	for _, r := range p.Selector.Labels {
+		labels[r.Key] = r.Values[0] // the selectors of a bridged network test only for equality
+	}
+	maps.Copy(labels, subject.Labels)
+	subject.Labels = labels
+	return p.Selects(&subject)
+}
+
+// ofNode lists the protected containers of a node. A node that does not enforce may have some of which nobody knows.
+func (s *Snapshot) ofNode(n *Node) (gaps []Gap) {
+	for i := range n.Subjects {
+		if p := s.protection(&n.Subjects[i]); p.policy != "" {
+			gaps = append(gaps, Gap{n.Kind, p.network, p.policy, n.Why, []string{n.Subjects[i].Name}, []string{n.Name}})
+		}
+	}
+	if len(gaps) == 0 && n.Kind == NotEnforced {
+		gaps = []Gap{{Kind: n.Kind, Policy: labelTitle, Detail: n.Why, Nodes: []string{n.Name}}}
+	}
+	return gaps
+}
+
+// Merge joins the gaps that differ only in their containers and nodes. Those that are not intended come first.
+func Merge(gaps []Gap) (merged []Gap) {
+	type key struct {
+		kind                    Kind
+		network, policy, detail string
+	}
+	index := map[key]int{}
+	for _, g := range gaps {
+		k := key{g.Kind, g.Network, g.Policy, g.Detail}
+		i, seen := index[k]
+		if !seen {
+			i, index[k] = len(merged), len(merged)
+			merged = append(merged, Gap{Kind: g.Kind, Network: g.Network, Policy: g.Policy, Detail: g.Detail})
+		}
+		merged[i].Containers = append(merged[i].Containers, g.Containers...)
+		merged[i].Nodes = append(merged[i].Nodes, g.Nodes...)
+	}
+	for i := range merged {
+		g := &merged[i]
+		slices.Sort(g.Containers)
+		slices.Sort(g.Nodes)
+		g.Containers, g.Nodes = slices.Compact(g.Containers), slices.Compact(g.Nodes)
+	}
+	slices.SortFunc(merged, compare)
+	return merged
+}
+
+func compare(a, b Gap) int {
+	switch {
+	case a.Kind.Intended() && !b.Kind.Intended():
+		return 1
+	case b.Kind.Intended() && !a.Kind.Intended():
+		return -1
+	}
+	return cmp.Or(cmp.Compare(a.Network, b.Network), cmp.Compare(a.Policy, b.Policy), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Detail, b.Detail))
+}
