@@ -97,6 +97,12 @@ func New(cfg Config) (*Node, error) {
 		// The file is only a cache of the managers' state.
 		n.log.Warn("cannot load the replica of the state; fetching it again", "error", err)
 	}
+	if cfg.MinIndex != nil {
+		saved, needed := n.Tables().Index(), cfg.MinIndex(l.NodeID)
+		if n.replica.Require(needed) {
+			n.log.Warn("the saved replica is older than the rules in the kernel; keeping them until a manager answers", "index", saved, "needed", needed)
+		}
+	}
 	n.member.Store(newMember(n, l, creds))
 	return n, nil
 }

@@ -51,7 +51,10 @@ cluster, run overlayctl leave before you stop overlayd.`,
 				}
 				return nil
 			}
-			if err := errors.Join(vtep.Uninstall(), protect.Remove(cmd.Context()), forward.Remove(cmd.Context(), ""), removeResolvConfs(), removeCNI(cniconf.Dir, cniPrograms)); err != nil {
+			err := errors.Join(
+				vtep.Uninstall(), protect.Remove(cmd.Context()), forward.Remove(cmd.Context(), ""),
+				removeResolvConfs(), removeCNI(cniconf.Dir, cniPrograms), removeRuntimeFiles(a.socket))
+			if err != nil {
 				return fmt.Errorf("remove what overlayd has left on this host: %w", err)
 			}
 			return nil
@@ -59,6 +62,15 @@ cluster, run overlayctl leave before you stop overlayd.`,
 	}
 	cmd.Flags().BoolVar(&fastPathOnly, "fast-path-only", false, "remove only the fast path, which stops forwarding to and from other hosts")
 	return cmd
+}
+
+// removeRuntimeFiles removes the files beside the daemon's socket that describe the kernel's state.
+func removeRuntimeFiles(socket string) error {
+	var errs []error
+	for _, name := range []string{"applied.json", "attachments.json", "underlay.json"} {
+		errs = append(errs, os.RemoveAll(socket+"."+name))
+	}
+	return errors.Join(errs...)
 }
 
 // removeResolvConfs removes the files that overlayd has written for network namespaces.

@@ -66,6 +66,10 @@ func newMember(cfg *config.Config, tun *late, log *slog.Logger) (*member, error)
 	if cfg.PortConfigured() {
 		port = uint16(cfg.Underlay.Port)
 	}
+	host, err := endpoint.ThisHost()
+	if err != nil {
+		return nil, err
+	}
 	cp, err := controlplane.New(controlplane.Config{
 		Dir:         dir,
 		Listen:      cfg.Cluster.Listen,
@@ -74,6 +78,7 @@ func newMember(cfg *config.Config, tun *late, log *slog.Logger) (*member, error)
 		VXLANPort:   port,
 		ForeignVNIs: func(port uint16) []uint32 { return foreignVNIs(port, log) },
 		Admit:       func(addresses []netip.Addr) error { return tun.uplinks.Admit(addresses) },
+		MinIndex:    agent.ReadApplied(runtimePrefix(cfg), host.Boot).MinIndex,
 		Timing:      timing(cfg.Cluster.RaftMultiplier),
 		Log:         log,
 	})
@@ -81,12 +86,8 @@ func newMember(cfg *config.Config, tun *late, log *slog.Logger) (*member, error)
 		return nil, err
 	}
 	tun.port = cp.VXLANPort
-	host, err := endpoint.ThisHost()
-	if err != nil {
-		return nil, err
-	}
 	a := agent.New(agent.Config{
-		Cluster: cp, Underlay: tun, Host: host, File: filepath.Join(dir, "attachments.json"),
+		Cluster: cp, Underlay: tun, Host: host, File: filepath.Join(dir, "attachments.json"), Runtime: runtimePrefix(cfg),
 		ResolvConf: names.ResolvConf, NetNSDir: names.NetNSDir, Log: log,
 	})
 	name := ""
@@ -102,6 +103,9 @@ func newMember(cfg *config.Config, tun *late, log *slog.Logger) (*member, error)
 	cp.SetExplainer(m.explains)
 	return m, nil
 }
+
+// runtimePrefix begins the paths of the files that last as long as the kernel's state. They are beside the socket.
+func runtimePrefix(cfg *config.Config) string { return cfg.Socket + "." }
 
 // followSwarm lets the cluster follow the Swarm of the engine, if there is an engine.
 func (m *member) followSwarm(cfg *config.Config, log *slog.Logger) {

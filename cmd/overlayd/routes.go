@@ -11,6 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overlayd/overlayd/cmd/internal/agent"
+	"github.com/overlayd/overlayd/cmd/internal/agent/endpoint"
 	"github.com/overlayd/overlayd/cmd/internal/agent/uplink"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
@@ -41,6 +43,12 @@ var portCheck = &health.Check{
 	Remedy: "load the kernel modules nf_tables and nft_fib_inet",
 }
 
+var membershipCheck = &health.Check{
+	Name: "membership_missing", Loss: true, Level: slog.LevelError, Message: "the data directory has a replica but no node.json; keeping the rules of that cluster",
+	Effect: "this host is out of its cluster, and its containers do not reach other hosts",
+	Remedy: "restore node.json and restart overlayd, or join the cluster again",
+}
+
 // clusterRules passes to the host's ruleset what it must protect even without containers: the VXLAN port and the encrypted subnets.
 type clusterRules struct {
 	rules  *ruleset.Applier
@@ -48,14 +56,32 @@ type clusterRules struct {
 	cp     *controlplane.Node // nil: there are only static networks
 	wake   loop.Signal
 	health *health.Tracker
+	// former is the replica of a membership whose node.json is lost, or nil. Leaving a cluster deletes both files.
+	former *state.Replica
 }
 
 // newClusterRules installs the rules from the local replica. This must precede the readiness notification, after
 // which Docker starts containers.
 func newClusterRules(rules *ruleset.Applier, cfg *config.Config, cp *controlplane.Node, log *slog.Logger) *clusterRules {
 	r := &clusterRules{rules: rules, cfg: cfg, cp: cp, wake: loop.NewSignal(), health: health.New(log)}
+	r.findFormer()
 	r.reconcile()
 	return r
+}
+
+func (r *clusterRules) findFormer() {
+	if r.cp == nil {
+		return
+	}
+	if self, _ := r.cp.Self(); self != "" {
+		return
+	}
+	t, err := controlplane.ReadCopy(r.cfg.DataDir)
+	if err != nil || t.Index() == 0 {
+		return
+	}
+	r.former = t
+	r.health.SetText(membershipCheck, "", "the data directory "+r.cfg.DataDir+" has the state of a cluster, but node.json is missing")
 }
 
 // Run follows the cluster until ctx ends, and leaves the rules in place.
@@ -88,8 +114,13 @@ func (r *clusterRules) watchState(ctx context.Context) {
 func (r *clusterRules) reconcile() time.Duration {
 	var t *state.Replica
 	if r.cp != nil {
-		t = r.cp.Tables()
-		if self, _ := r.cp.Self(); self != "" && t.Index() == 0 {
+		self, _ := r.cp.Self()
+		if self != "" {
+			r.former = nil
+			r.health.Set(membershipCheck, "", nil)
+		}
+		t = cmp.Or(r.former, r.cp.Tables())
+		if self != "" && t.Index() == 0 {
 			return loop.Idle // a member that lost its replica keeps its rules until it has fetched the state
 		}
 	}
@@ -148,8 +179,14 @@ func installRoutes(cfg *config.Config, log *slog.Logger) error {
 			return err
 		}
 	}
+	host, err := endpoint.ThisHost()
+	if err != nil {
+		return err
+	}
+	applied := agent.ReadApplied(runtimePrefix(cfg), host.Boot)
+	kernelIsNewer := t.Node(applied.Node) != nil && t.Index() < applied.Index
 	cluster := clusterOf(cfg, t)
-	if len(cluster.Nodes) == 0 {
+	if len(cluster.Nodes) == 0 || kernelIsNewer {
 		return nil
 	}
 	applier := ruleset.New(log)

@@ -22,7 +22,10 @@ func newUplinks(cfg *config.Config, cp *controlplane.Node, tun *late, changed fu
 
 func uplinkConfig(cfg *config.Config, rules *ruleset.Applier, port func() uint16) uplink.Config {
 	allowed, _ := route.ParseAllowed(cfg.Underlay.Allow) // package config has checked it
-	return uplink.Config{DataDir: cfg.DataDir, Allowed: allowed, Configured: cfg.Underlay.Addresses, Static: staticPeers(cfg), Port: port, Rules: rules}
+	return uplink.Config{
+		DataDir: cfg.DataDir, Copy: runtimePrefix(cfg) + "underlay.json",
+		Allowed: allowed, Configured: cfg.Underlay.Addresses, Static: staticPeers(cfg), Port: port, Rules: rules,
+	}
 }
 
 // staticPeers returns the VTEPs of the configuration file's networks.

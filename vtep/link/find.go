@@ -97,6 +97,20 @@ func Survivors(host uint64, known map[string]bool) ([]Survivor, error) {
 	return out, errors.Join(errs...)
 }
 
+// InSandboxes calls f in each sandbox of host.
+func InSandboxes(host uint64, f func() error) error {
+	vnis, err := Sandboxes(host)
+	errs := []error{err}
+	for _, vni := range vnis {
+		s, err := findSandbox(vni, host)
+		errs = append(errs, err)
+		if s != nil {
+			errs = append(errs, s.Do(f), s.Close())
+		}
+	}
+	return errors.Join(errs...)
+}
+
 func (s *Sandbox) survivors(vni addr.VNI, known map[string]bool) (out []Survivor, err error) {
 	peers := map[string]int{} // the index of the container's end, by ID
 	in := map[int][]string{}  // by the nsid of the container's namespace in the sandbox

@@ -75,6 +75,8 @@ type Config struct {
 	Underlay Underlay
 	Host     *endpoint.Host
 	File     string // of the endpoint table
+	// Runtime is the prefix of the paths of files that last until a reboot. "" = there are none.
+	Runtime string
 	// ResolvConf has the host's resolvers, and NetNSDir gets a resolv.conf for each container. "" = no DNS servers.
 	ResolvConf, NetNSDir string
 	Log                  *slog.Logger
@@ -102,6 +104,7 @@ type Agent struct {
 	log     *slog.Logger
 	retry   loop.Signal
 	watcher *controlplane.Watcher
+	started time.Time
 
 	mu     sync.Mutex
 	caught *sync.Cond // view.index has changed
@@ -110,13 +113,21 @@ type Agent struct {
 	nodes  nodes
 	moved  []netip.Addr // this node's addresses, if the managers may not know them yet
 	pruned bool         // the previous process's leftovers have been removed
+
+	applied, appliedSaved Applied // the second is what its file has
 }
 
 // New returns an Agent. Call Restore next, then Run.
 func New(cfg Config) *Agent {
 	a := &Agent{cfg: cfg, cp: cfg.Cluster, log: cfg.Log, Health: health.New(cfg.Log), retry: loop.NewSignal(), SelfChanged: loop.NewSignal()}
-	a.caught = sync.NewCond(&a.mu)
-	a.Table = endpoint.NewTable(cfg.File, cfg.Host, a.Health)
+	a.caught, a.started = sync.NewCond(&a.mu), time.Now()
+	tableCopy := ""
+	if cfg.Runtime != "" {
+		tableCopy = cfg.Runtime + "attachments.json"
+	}
+	a.Table = endpoint.NewTable(cfg.File, tableCopy, cfg.Host, a.Health)
+	a.applied = ReadApplied(cfg.Runtime, cfg.Host.Boot)
+	a.appliedSaved = a.applied
 	a.IPAM = ipam.New(a.cp, a.Table, a.Health, a.log)
 	a.Catalog = catalog.New(&liveness.Monitor{Gossip: func() map[string]bool { return a.cp.Alive() }})
 	a.DNS = directory.New(a.cp.Tables(), a.cp.IsEarlyNetwork, a.Catalog, cfg.Host.Home, a.log)

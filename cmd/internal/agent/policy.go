@@ -45,6 +45,10 @@ type Policies struct {
 	activated func()
 	networks  map[string]*policed // by ID; only those with policies and containers of this host
 	due       loop.Signal         // a network has traits
+
+	// unconfirmed means that the state from the disk may be older than the kernel's, and that no manager has answered yet.
+	unconfirmed bool
+	held        map[string][2]bool // see policy_hold.go; by the ID at the VTEP, and by policy.Direction
 }
 
 // policed is a network as of its last pass.
@@ -56,7 +60,8 @@ type policed struct {
 func newPolicies(a *Agent) *Policies {
 	p := &Policies{a: a, marker: filepath.Join(filepath.Dir(a.cfg.File), "policy-labels"), activated: func() {}, networks: map[string]*policed{}, due: loop.NewSignal()}
 	_, err := os.Stat(p.marker)
-	p.expect = err == nil
+	p.expect = err == nil || a.applied.ExpectLabels
+	p.held = map[string][2]bool{}
 	return p
 }
 
@@ -68,7 +73,8 @@ func (p *Policies) input(n *network, endpoints map[string]*statev1.Endpoint, rec
 // plan returns the fields of a vtep.NetworkSpec. A network without policies costs no pass over its endpoints. The lock is held.
 func (p *Policies) plan(n *network, endpoints map[string]*statev1.Endpoint, records []*endpoint.Record) (*policy.Filter, []netip.Addr) {
 	in, old := p.input(n, endpoints, records), p.networks[n.Id]
-	if n.Ingress || !p.a.view.policed(n) && !in.HasLocalPolicy() {
+	hasRules := p.a.view.policed(n) || in.HasLocalPolicy() || p.holds(records)
+	if n.Ingress || !hasRules {
 		p.forget(n.Id)
 		return nil, nil
 	}
@@ -77,6 +83,7 @@ func (p *Policies) plan(n *network, endpoints map[string]*statev1.Endpoint, reco
 		defer p.activated()
 	}
 	w := in.World()
+	p.hold(w, records)
 	now := &policed{world: w, traits: in.Traits(w)}
 	if p.networks[n.Id] = now; len(now.traits) > 0 || len(old.traits) > 0 {
 		p.due.Notify()
@@ -116,7 +123,7 @@ func (p *Policies) ExpectLabels(expect bool) {
 	if p.expect == expect {
 		return
 	}
-	p.expect = expect
+	p.expect, p.a.applied.ExpectLabels = expect, expect
 	p.a.view.markNetworks()
 	p.a.reconcile()
 	if expect {
@@ -134,10 +141,13 @@ func (p *Policies) Describe(all map[string]endpoint.Identity) error {
 	return p.a.sync()
 }
 
-// share passes traits to the managers until ctx ends.
+// share passes traits to the managers until ctx ends. It confirms the saved state first, because the managers may have newer traits.
 func (p *Policies) share(ctx context.Context) {
 	retry := loop.Backoff{Min: time.Second, Max: 30 * time.Second}
 	loop.Run(ctx, p.due, func() time.Duration {
+		if p.confirm(ctx) != nil { // the control plane reports a missing manager
+			return min(retry.Fail(time.Now()), retryEvery)
+		}
 		err := p.shareDue(ctx)
 		if p.a.Health.Set(traitsCheck, "", err); err != nil {
 			return retry.Fail(time.Now())
@@ -185,6 +195,18 @@ func (p *Policies) World(network string) *policy.World {
 	return p.input(n, v.patched(n).endpoints, p.a.Table.On(network)).World()
 }
 
+// Subjects returns the containers and gateway interfaces of a network, also if it has no policies.
+func (p *Policies) Subjects(network string) []policy.Subject {
+	p.a.mu.Lock()
+	defer p.a.mu.Unlock()
+	v := &p.a.view
+	n := v.networks[network]
+	if n == nil || n.Network == nil {
+		return nil
+	}
+	return p.input(n, v.patched(n).endpoints, p.a.Table.On(network)).World().Subjects
+}
+
 // Denials returns what a network's policies have denied on this host.
 func (p *Policies) Denials(n *statev1.Network) ([]enforce.Denial, error) {
 	if v := p.a.current(); v != nil && p.Networks()[n.Id] {
@@ -200,7 +222,7 @@ func (p *Policies) findings() (out []*overlaydv1.Finding) {
 	for id, n := range p.networks {
 		var unknown []string
 		for _, s := range n.world.Subjects {
-			if r := p.a.Table.Get(s.ID); s.Closed != [2]bool{} && r != nil && r.Link == endpoint.Up && time.Since(r.LeasedAt) > describeTime {
+			if r := p.a.Table.Get(s.ID); p.undescribed(&s, r) {
 				unknown = append(unknown, convert.Texts(s.Addresses)...)
 			}
 		}
@@ -211,10 +233,19 @@ func (p *Policies) findings() (out []*overlaydv1.Finding) {
 			})
 		}
 		for _, r := range p.a.Table.On(id) {
+			if p.held[r.VTEPID()] != [2]bool{} {
+				out = append(out, p.holdFinding(p.a.view.networks[id].GetName(), r))
+			}
 			if r.Identity.Problem != "" && !r.Vacated() {
 				out = append(out, &overlaydv1.Finding{Weight: api.WeightLoss, Check: "policy_label", Problem: r.Identity.Problem, Effect: "it accepts only what the network's policies allow"})
 			}
 		}
 	}
 	return out
+}
+
+// undescribed reports whether a subject is closed because Docker is late. r may be nil.
+func (p *Policies) undescribed(s *policy.Subject, r *endpoint.Record) bool {
+	closed := s.Closed != [2]bool{} && p.held[s.ID] == [2]bool{}
+	return closed && r != nil && r.Link == endpoint.Up && time.Since(r.LeasedAt) > describeTime
 }

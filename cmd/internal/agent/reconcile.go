@@ -36,11 +36,18 @@ func (a *Agent) observe(u controlplane.Update) {
 	if v.durable && a.vtep != nil { // the first update comes from the disk
 		a.Health.Set(replicaCheck, "", a.cp.SaveReplica())
 	}
+	a.noteUpdate()
 	if u.Reset || v.dirtyNodes[v.self] {
 		a.SelfChanged.Notify()
 	}
 	defer a.caught.Broadcast()
 	defer a.open(u.Reset)
+	a.observeRecords()
+}
+
+// observeRecords tells the table what the view says about each record.
+func (a *Agent) observeRecords() {
+	v := &a.view
 	if v.index == 0 || v.self == "" {
 		return // nothing is known
 	}
@@ -57,6 +64,11 @@ func (a *Agent) observe(u controlplane.Update) {
 			}
 		}
 		event, e := v.event(r)
+		absent := event == endpoint.SeenMissing || event == endpoint.SeenElsewhere
+		if absent && r.Identity.Lost && a.Policies.unconfirmed { // nothing says which index has the endpoint
+			continue
+		}
+		a.Policies.recoverTraits(r, e)
 		switch now := a.Table.Observe(r.ID, event, e); {
 		case now == nil && r.Link != endpoint.None:
 			a.log.Info("removed an endpoint from this host", "endpoint", r.Title(), "netns", r.NetNS)
@@ -85,6 +97,10 @@ func (a *Agent) reconcile(check ...string) results {
 	if changed || got != nil { // a network may have lost or gained egress
 		a.promoteStandby(a.Table.All())
 	}
+	if a.vtep != nil {
+		a.Policies.dropHolds()
+	}
+	a.saveApplied()
 	_ = a.Table.Save() // the table reports a failure as a problem
 	return got
 }

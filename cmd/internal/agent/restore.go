@@ -3,7 +3,9 @@ package agent
 import (
 	"context"
 	"log/slog"
+	"slices"
 
+	"github.com/overlayd/overlayd/cmd/internal/agent/endpoint"
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/internal/health"
 )
@@ -32,10 +34,25 @@ func (a *Agent) Restore(ready func()) {
 	ready()
 }
 
-// Load reads the endpoint table.
+// Load reads the endpoint table. If that or the replica may be older than the kernel's rules, isolated containers stay isolated.
 func (a *Agent) Load() {
 	self, _ := a.cp.Self()
-	a.Table.Load(self != "", a.cp.Tables().Index(), a.log)
+	index := a.cp.Tables().Index()
+	tableIsCurrent := a.Table.Load(self != "", index, a.log)
+	replicaIsCurrent := a.applied.Node == self && index > 0
+	records := a.Table.All()
+	labelsAreLost := slices.ContainsFunc(records, func(r *endpoint.Record) bool { return r.Identity.Lost })
+
+	a.mu.Lock()
+	p := a.Policies
+	hasDoubts := len(records) > 0 && !(tableIsCurrent && replicaIsCurrent)
+	p.unconfirmed = self != "" && (hasDoubts || index == 0)
+	if p.unconfirmed || labelsAreLost || a.applied.RolledBack {
+		p.holdIsolated()
+		p.due.Notify()
+	}
+	a.mu.Unlock()
+
 	if a.cfg.ResolvConf != "" {
 		a.DNS.Enable(a.cfg.ResolvConf, a.cfg.NetNSDir, a.Table.All(), a.log)
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/overlayd/overlayd/cmd/internal/agent/endpoint"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
@@ -77,6 +78,7 @@ func (a *Agent) Findings() []*overlaydv1.Finding {
 	}
 	add("endpoint", a.Registrar.losses()...)
 	out = append(out, a.Policies.findings()...)
+	out = append(out, a.stateFindings()...)
 	var names []string
 	for _, e := range a.Detached() {
 		names = append(names, convert.Title(e))
@@ -94,6 +96,32 @@ func (a *Agent) Findings() []*overlaydv1.Finding {
 		}
 	}
 	slices.SortFunc(out, func(a, b *overlaydv1.Finding) int { return strings.Compare(a.Problem, b.Problem) })
+	return out
+}
+
+// stateFindings reports the saved state that this host has lost.
+func (a *Agent) stateFindings() (out []*overlaydv1.Finding) {
+	if self, _ := a.cp.Self(); self != "" && a.cp.Tables().Index() == 0 {
+		out = append(out, &overlaydv1.Finding{
+			Weight: api.WeightLoss, Check: "replica_missing",
+			Problem: "this node has no replica of the cluster's state: the saved one was missing, damaged, or older than the rules in the kernel",
+			Effect:  "those rules stay in force, but traffic that needs the daemon stops, and no container can start",
+			Remedy:  "start a manager, or make it reachable from this host",
+		})
+	}
+	var lost []string
+	for _, r := range a.Table.All() {
+		if r.Identity.Lost && !r.Vacated() && time.Since(a.started) < reportLoss {
+			lost = append(lost, r.Title())
+		}
+	}
+	if len(lost) > 0 {
+		out = append(out, &overlaydv1.Finding{
+			Weight: api.WeightNotice, Check: "endpoint_rebuilt", Problem: "this host has lost its record of these endpoints, and has rebuilt it: " + FirstOf(lost, 10),
+			Effect: "their published ports are closed, and they have only the labels that the managers knew",
+			Remedy: "if they had any, set them again with `overlayctl endpoint update`",
+		})
+	}
 	return out
 }
 

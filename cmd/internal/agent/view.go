@@ -37,6 +37,8 @@ type view struct {
 	dirtyNodes map[string]bool
 	deleted    map[string]bool // IDs of this node's endpoints that a command of the last update has deleted
 	durable    bool            // the last update must reach the disk before the endpoint table changes; see setEndpoint
+	withdraws  bool            // the last update may have withdrawn a permission, which an older replica would grant again
+	running    bool            // the first update, which comes from the disk, is done
 }
 
 // network is a network of the cluster.
@@ -62,6 +64,8 @@ func newView() view {
 
 func (v *view) apply(u controlplane.Update) {
 	v.index, v.durable = u.Index, false
+	v.withdraws = u.Replaced && v.running
+	defer func() { v.running = true }()
 	clear(v.deleted)
 	if u.Reset {
 		v.markAll()
@@ -76,6 +80,10 @@ func (v *view) apply(u controlplane.Update) {
 	}
 	policies := false
 	for _, d := range u.Deltas {
+		if v.protects(d) { // after a crash, the node then needs no manager
+			v.durable, v.withdraws = true, true
+		}
+		v.withdraws = v.withdraws || v.changesPeer(d)
 		switch {
 		case d.Network != nil:
 			v.network(d.Network.Id).Network = d.Network
@@ -96,10 +104,35 @@ func (v *view) apply(u controlplane.Update) {
 			}
 		}
 	}
-	if policies { // after a crash, an older replica would open what they have closed
-		v.durable = true
+	if policies {
 		v.markNetworks()
 	}
+}
+
+// protects reports whether a delta that is not applied yet may add a protection, or remove a member.
+func (v *view) protects(d *statev1.Delta) bool {
+	if d.Network == nil {
+		return d.Policy != nil || d.RemovedPolicy != nil || d.RemovedNode != ""
+	}
+	old, _ := v.Network(d.Network.Id)
+	return old != nil || d.Network.Encrypted
+}
+
+// changesPeer reports whether a delta that is not applied yet may take an address out of a rule of this host's policies.
+func (v *view) changesPeer(d *statev1.Delta) bool {
+	id := cmp.Or(d.Endpoint.GetId(), d.RemovedEndpoint)
+	n := v.of[id]
+	if n == nil || n.on[v.self] == nil || !v.policed(n) {
+		return false
+	}
+	old, e := n.endpoints[id], d.Endpoint
+	if e == nil {
+		return !old.Spare
+	}
+	sameNames := old.Name == e.Name && slices.Equal(old.Aliases, e.Aliases) &&
+		old.Container.GetName() == e.Container.GetName() && slices.Equal(old.Container.GetServices(), e.Container.GetServices()) &&
+		slices.Equal(old.Service.GetAliases(), e.Service.GetAliases())
+	return !sameNames || !slices.Equal(old.Ips, e.Ips) || !proto.Equal(old.Traits, e.Traits)
 }
 
 // network returns a network and marks it for the next pass.
@@ -159,7 +192,12 @@ func (v *view) setEndpoint(id string, e *statev1.Endpoint) (old *statev1.Endpoin
 	}
 	dirty := v.dirty[known.Network]
 	n = v.network(known.Network)
-	v.durable = v.durable || old.GetNode() == v.self && old.GetSpare() && !e.GetSpare() || e != nil && e.Node == v.self && (e.Host || n.on[v.self] == nil)
+	spareEnds := old.GetNode() == v.self && old.GetSpare() && !e.GetSpare()
+	joinsNetwork := e != nil && e.Node == v.self && (e.Host || n.on[v.self] == nil)
+	v.durable = v.durable || spareEnds || joinsNetwork
+	if joinsNetwork && e.Host && v.running { // an older replica would remove the rules that isolate the gateway interface
+		v.withdraws = true
+	}
 	if old.GetTraits().GetPolicy() != "" {
 		n.labelled--
 	}

@@ -267,7 +267,7 @@ func (p peerService) ReadIndex(ctx context.Context, req *peerv1.ReadIndexRequest
 	return &peerv1.ReadIndexResponse{Index: index}, peer.Unavailable(err)
 }
 
-func (p peerService) Sync(_ context.Context, req *peerv1.SyncRequest, stream *connect.ServerStream[peerv1.SyncResponse]) error {
+func (p peerService) Sync(ctx context.Context, req *peerv1.SyncRequest, stream *connect.ServerStream[peerv1.SyncResponse]) error {
 	s, err := p.server()
 	if err != nil {
 		return err
@@ -276,6 +276,11 @@ func (p peerService) Sync(_ context.Context, req *peerv1.SyncRequest, stream *co
 	// restore.
 	if s.Store.Index() < req.Since && !s.Raft.IsLeader() {
 		return peer.Errorf(connect.CodeUnavailable, "this manager is at index %d, and behind the caller's %d", s.Store.Index(), req.Since)
+	}
+	if s.Store.Index() < req.Since { // a new leader may still be replaying its log
+		if err := s.m.CatchUp(ctx, s.Store); err != nil {
+			return err
+		}
 	}
 	if batches, ok := s.Store.Since(req.Since); ok && !req.Whole {
 		for _, b := range batches {

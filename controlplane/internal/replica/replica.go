@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"sync"
+	"sync/atomic"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/durable"
@@ -23,6 +24,7 @@ type Replica struct {
 	file   string
 	saveMu sync.Mutex    // serialises writing and removing the file
 	synced gossip.Digest // digest at the last fsync; zero = the file may be older
+	needed atomic.Uint64 // see Require; 0 = any index will do
 }
 
 // New returns an empty replica that is stored in file.
@@ -72,6 +74,18 @@ func (r *Replica) Load() error {
 	return nil
 }
 
+// Require empties a replica that is older than an index, and reports whether it has discarded anything. The next state is then a whole
+// one with at least that index, or the leader's. Call it after Load and before Watch.
+func (r *Replica) Require(index uint64) (discarded bool) {
+	saved := r.Tables.Index()
+	if saved >= index {
+		return false
+	}
+	r.Tables.Clear()
+	r.needed.Store(index)
+	return saved > 0
+}
+
 // Save writes the file, unless the replica is empty or already on disk. wait adds an fsync.
 func (r *Replica) Save(wait bool) error {
 	r.saveMu.Lock()
@@ -104,6 +118,7 @@ func (r *Replica) Clear(before func()) error {
 	r.reset(func() {
 		before()
 		r.Tables.Clear()
+		r.needed.Store(0)
 	})
 	return err
 }

@@ -86,6 +86,7 @@ func (s *Syncer) Follow(ctx context.Context, synced func(context.Context, error)
 func (s *Syncer) align(ctx context.Context, store *state.Store) {
 	differs := s.differs.Swap(false)
 	index, sum := s.tables.Position()
+	index = max(index, s.replica.needed.Load())
 	if index <= store.Index() && !differs || s.Raft.CatchUp(ctx, store) != nil {
 		return
 	}
@@ -143,7 +144,8 @@ func (s *Syncer) sync(ctx context.Context) error {
 // Fetch updates the replica from a manager. whole asks for a snapshot even if batches would do.
 func (s *Syncer) Fetch(ctx context.Context, from peer.Target, whole bool) error {
 	return from(ctx, func(ctx context.Context, c peer.Conn) error {
-		stream, err := c.Sync(ctx, &peerv1.SyncRequest{Since: s.tables.Index(), Whole: whole})
+		waiting := s.replica.needed.Load() != 0
+		stream, err := c.Sync(ctx, &peerv1.SyncRequest{Since: s.lastIndex(), Whole: whole || waiting})
 		if err != nil {
 			return err
 		}

@@ -112,6 +112,9 @@ func (s *Syncer) saveLoop(ctx context.Context) error {
 
 // Apply applies a batch to the replica, and then those that waited for it.
 func (s *Syncer) Apply(b *statev1.Batch) error {
+	if s.replica.needed.Load() != 0 { // the states on the way there would undo protections
+		return state.ErrGap
+	}
 	err := s.change(false, func() ([]*statev1.Delta, error) {
 		applied, err := s.tables.Apply(b)
 		var deltas []*statev1.Delta
@@ -140,11 +143,14 @@ func (s *Syncer) Apply(b *statev1.Batch) error {
 // Reload calls Mirror unless the store is older than the replica. Raft replays its log after a start, and forwarding
 // must not regress meanwhile.
 func (s *Syncer) Reload(store *state.Store) error {
-	if store.ClusterID() == "" || store.Index() < s.tables.Index() {
+	if store.ClusterID() == "" || store.Index() < s.lastIndex() {
 		return nil
 	}
 	return s.Mirror(store)
 }
+
+// lastIndex returns the index that this node has reached, also if it has lost that replica.
+func (s *Syncer) lastIndex() uint64 { return max(s.tables.Index(), s.replica.needed.Load()) }
 
 // Mirror replaces the replica with the public part of a store.
 func (s *Syncer) Mirror(store *state.Store) error {
@@ -159,6 +165,7 @@ func (s *Syncer) change(replaces bool, f func() ([]*statev1.Delta, error)) (err 
 			// Buffered batches may belong to a different history.
 			s.early.clear()
 			s.Journal.Clear()
+			s.replica.needed.Store(0)
 		}
 		return s.tables.Index(), deltas
 	})

@@ -15,7 +15,6 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/controlplane/durable"
 	"github.com/overlayd/overlayd/internal/health"
 )
@@ -34,6 +33,7 @@ type entry struct {
 	Removing  bool   `json:"removing,omitempty"`
 	Ended     bool   `json:"ended,omitempty"`
 	Retired   bool   `json:"retired,omitempty"`
+	Revision  uint64 `json:"revision,omitempty"` // see copy.go
 }
 
 func entryOf(r *Record) entry {
@@ -50,7 +50,7 @@ func entryOf(r *Record) entry {
 }
 
 func (e *entry) record() *Record {
-	r := &Record{Data: e.Data, State: State{Leased, Unknown}}
+	r := &Record{Data: e.Data, State: State{Leased, Unknown}, revision: e.Revision}
 	if e.Key != "" {
 		r.Interface = e.Device
 	}
@@ -86,6 +86,10 @@ type file struct {
 	dirty   map[string]bool            // IDs whose entries may be out of date
 	buffer  []byte                     // reused by write
 	behind  bool                       // entries differs from the disk
+
+	copy       string            // path; "" = there is none
+	copyBehind bool              // entries differs from the copy
+	revisions  map[string]uint64 // of entries, by ID
 }
 
 // read returns the records. An error other than fs.ErrNotExist means that the file is damaged.
@@ -118,19 +122,52 @@ func (f *file) read() (records []*Record, err error) {
 	return records, nil
 }
 
-// write replaces the file atomically if a stored field has changed.
+// refresh encodes a record again, and gives it the next revision if a stored field has changed. r is nil if it was deleted.
+func (f *file) refresh(id string, r *Record) (changed bool, err error) {
+	old := f.entries[id]
+	if r == nil {
+		delete(f.entries, id)
+		delete(f.revisions, id)
+		return old != nil, nil
+	}
+	e := entryOf(r)
+	e.Revision = f.revisions[id]
+	b, err := encode(e, r.extra, "  ")
+	if err != nil || bytes.Equal(b, old) {
+		return false, err
+	}
+	if f.copy != "" {
+		e.Revision++
+	}
+	b, err = encode(e, r.extra, "  ")
+	if err != nil {
+		return false, err
+	}
+	f.entries[id], f.revisions[id] = b, e.Revision
+	return true, nil
+}
+
+// writeCopy removes a copy that it cannot update, because Load would trust it.
+func (f *file) writeCopy(content []byte) {
+	if f.copy == "" || !f.copyBehind {
+		return
+	}
+	f.copyBehind = false
+	if durable.WriteSoon(f.copy, durable.Bytes(content)) != nil {
+		_ = os.Remove(f.copy) // there may be none
+	}
+}
+
+// write replaces the copy and then the file, each atomically, if a stored field has changed.
 func (f *file) write(records map[string]*Record, sorted []*Record) error {
 	for id := range f.dirty {
-		old := f.entries[id]
-		delete(f.entries, id)
-		if r := records[id]; r != nil {
-			b, err := encode(entryOf(r), r.extra, "  ")
-			if err != nil {
-				return err
-			}
-			f.entries[id] = b
+		changed, err := f.refresh(id, records[id])
+		if err != nil {
+			return err
 		}
-		f.behind = f.behind || !bytes.Equal(old, f.entries[id])
+		if changed {
+			f.behind, f.copyBehind = true, true
+		}
 		delete(f.dirty, id)
 	}
 	if !f.behind {
@@ -142,6 +179,7 @@ func (f *file) write(records map[string]*Record, sorted []*Record) error {
 	}
 	b = append(bytes.TrimSuffix(b, []byte(",")), "\n]"...)
 	f.buffer = b
+	f.writeCopy(b)
 	var err error
 	if f.version != 0 {
 		if b, err = encode(map[string]any{"version": f.version, "attachments": json.RawMessage(b)}, f.extra, ""); err != nil {
@@ -180,6 +218,9 @@ func encode(v any, extra map[string]json.RawMessage, indent string) ([]byte, err
 
 // removeTemporary removes what a crash left of unfinished writes.
 func (f *file) removeTemporary() error {
+	if f.path == "" {
+		return nil
+	}
 	dir, name := filepath.Split(f.path)
 	entries, err := os.ReadDir(filepath.Clean(dir))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -212,51 +253,4 @@ func (t *Table) save() error {
 	}
 	t.health.Set(diskCheck, "", err)
 	return err
-}
-
-// Load reads the file, and adds the interfaces in the kernel that it does not list: the disk was full, or the file is lost or
-// damaged. member says whether the node is in a cluster, and index is that of its replica.
-func (t *Table) Load(member bool, index uint64, log *slog.Logger) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if err := t.file.removeTemporary(); err != nil {
-		log.Warn("cannot remove a temporary file that a crash left", "file", t.file.path, "error", err)
-	}
-	records, fileErr := t.file.read()
-	identified := map[string]bool{}
-	for _, r := range records {
-		t.set(r.ID, r)
-		if r.Boot != "" { // the first release stored neither the boot nor the namespace
-			identified[r.VTEPID()] = true
-		}
-	}
-	if !member {
-		return
-	}
-	survivors, err := t.Host.Survivors(t.Host.Home, identified)
-	if err != nil {
-		log.Warn("cannot find all interfaces of the previous daemon", "error", err)
-	}
-	if fileErr != nil && (len(survivors) > 0 || !errors.Is(fileErr, fs.ErrNotExist)) {
-		log.Warn("the list of attached endpoints is lost or damaged; rebuilding it from the interfaces on this host",
-			"file", t.file.path, "error", fileErr, "interfaces", len(survivors))
-		t.file.behind = true
-	}
-	for _, s := range survivors {
-		r := t.records[s.ID]
-		if r == nil {
-			r = &Record{Data: Data{ID: s.ID, NetNS: s.NetNS, VNI: uint32(s.VNI)}, State: State{Confirmed, Unknown}}
-			if strings.HasPrefix(s.Interface, convert.RoutedDevice) { // only the name tells that the host routes for a block
-				r.Interface = s.Interface
-			}
-			if fileErr == nil { // the replica on disk may be as old as the file
-				log.Info("found the interface of an endpoint that was not in the list of attached ones", "endpoint", s.ID, "netns", s.NetNS)
-				r.Registration, r.Index = Unlisted, index+1
-			}
-		}
-		if ns, err := t.Host.Identify(s.NetNS); err == nil {
-			r.Namespace, r.Boot = ns, t.Host.Boot
-		}
-		t.set(r.ID, r)
-	}
 }

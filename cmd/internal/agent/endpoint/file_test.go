@@ -96,7 +96,7 @@ func TestAttachmentsOfVersions(t *testing.T) {
 
 func load(path string) *Table {
 	log := slog.New(slog.DiscardHandler)
-	t := NewTable(path, &Host{Boot: "this"}, health.New(log))
+	t := NewTable(path, "", &Host{Boot: "this"}, health.New(log))
 	t.Load(false, 0, log)
 	return t
 }

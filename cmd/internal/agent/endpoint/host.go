@@ -3,11 +3,16 @@ package endpoint
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"regexp"
 	"strings"
 	"time"
 
+	"github.com/google/nftables"
+
+	"github.com/overlayd/overlayd/internal/netfilter/enforce"
+	"github.com/overlayd/overlayd/internal/nft"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
@@ -19,6 +24,8 @@ type Host struct {
 	Identify  func(nameOrPath string) (link.Identity, error) // the error wraps link.ErrNoNamespace if there is none
 	Find      func(link.Identity) (path string)
 	Survivors func(home uint64, known map[string]bool) ([]link.Survivor, error)
+	// Isolated returns the directions in which network policy filters each bridge port, by its name. It may be nil.
+	Isolated func(home uint64) (map[string][2]bool, error)
 }
 
 // ThisHost returns the Host of the calling process.
@@ -33,8 +40,21 @@ func ThisHost() (*Host, error) {
 	}
 	return &Host{
 		Home: home, Boot: fmt.Sprintf("%s/%d", strings.TrimSpace(string(boot)), home), // in a lab, hosts are namespaces of one kernel
-		Identify: identify, Find: link.FindNamespace, Survivors: link.Survivors,
+		Identify: identify, Find: link.FindNamespace, Survivors: link.Survivors, Isolated: isolatedPorts,
 	}, nil
+}
+
+func isolatedPorts(home uint64) (map[string][2]bool, error) {
+	all := map[string][2]bool{}
+	err := link.InSandboxes(home, func() error {
+		ports, err := nft.With(nftables.TableFamilyBridge, enforce.BridgeTable, enforce.Isolated)
+		if nft.Unsupported(err) { // such a kernel has no rules
+			return nil
+		}
+		maps.Copy(all, ports)
+		return err
+	})
+	return all, err
 }
 
 func identify(nameOrPath string) (link.Identity, error) {

@@ -23,9 +23,10 @@ type Record struct {
 	State
 	EndedAt time.Time // when this process found the container gone
 
-	found string                     // alternative path to the namespace, if NetNS is no longer valid
-	seen  *statev1.Endpoint          // from which Data was last updated
-	extra map[string]json.RawMessage // keys of a later release
+	found    string                     // alternative path to the namespace, if NetNS is no longer valid
+	seen     *statev1.Endpoint          // from which Data was last updated
+	extra    map[string]json.RawMessage // keys of a later release
+	revision uint64                     // in the file from which it was read
 }
 
 // Data is enough to attach an endpoint, and to register it again, without the managers. The JSON keys are a stored format.
@@ -71,6 +72,8 @@ type Identity struct {
 	Labels    map[string]string `json:"labels,omitempty"`
 	Policy    string            `json:"policy,omitempty"`  // the spec that its labels state; see package policyfile
 	Problem   string            `json:"problem,omitempty"` // why that spec allows nothing
+	// Lost means that the record was rebuilt from the interface. It has only the labels that the managers knew, and no published ports.
+	Lost bool `json:"lost,omitempty"`
 }
 
 // Workload is what Docker says of a container that the managers do not know yet.

@@ -29,10 +29,11 @@ type Table struct {
 	file      file
 }
 
-// NewTable returns an empty table that is stored at path. Call Load next.
-func NewTable(path string, host *Host, h *health.Tracker) *Table {
+// NewTable returns an empty table that is stored at path, and at copyPath unless that is "". Call Load next.
+func NewTable(path, copyPath string, host *Host, h *health.Tracker) *Table {
 	return &Table{
-		Host: host, health: h, file: file{path: path, entries: map[string][]byte{}, dirty: map[string]bool{}},
+		Host: host, health: h,
+		file:    file{path: path, copy: copyPath, entries: map[string][]byte{}, dirty: map[string]bool{}, revisions: map[string]uint64{}},
 		records: map[string]*Record{}, byNetwork: map[string][]*Record{}, reserved: map[string]time.Time{}, changed: map[string]bool{},
 	}
 }
@@ -169,6 +170,13 @@ func (t *Table) Observe(id string, event Event, e *statev1.Endpoint) *Record {
 		return t.update(r, event, nil)
 	}
 	return t.update(r, event, func(r *Record) { r.Adopt(e); r.seen = e })
+}
+
+// Touch makes TakeChanged return a network.
+func (t *Table) Touch(network string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.changed[network] = true
 }
 
 // TakeChanged returns the networks whose records have changed since the last call.

@@ -5,6 +5,7 @@
 //
 //	host.go     the snapshot of the host's interfaces and routes
 //	record.go   the record, and how a node gets its first one
+//	store.go    its file, and the copy in the runtime directory
 //	follow.go   pure functions that follow renamed interfaces, learn routes to new nodes and derive the route.Scope
 //	late.go     corrections of a record that was made while its network was down, or by an upgrade
 //	admit.go    the checks of a join, on the manager and on the new node

@@ -154,10 +154,10 @@ func TestFollow(t *testing.T) {
 				nodes, text = addresses(others), rest
 			}
 			dir := t.TempDir() // each step is a restart too
-			if err := store(dir, r.encode()); err != nil {
+			if err := newStore(&Config{DataDir: dir}).save(&r); err != nil {
 				t.Fatal(err)
 			}
-			loaded, err := load(dir)
+			loaded, err := newStore(&Config{DataDir: dir}).load()
 			if err != nil {
 				t.Fatal(err)
 			}

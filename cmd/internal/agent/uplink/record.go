@@ -1,17 +1,10 @@
 package uplink
 
 import (
-	"encoding/json"
-	"errors"
-	"fmt"
-	"io/fs"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"slices"
 
 	"github.com/overlayd/overlayd/controlplane"
-	"github.com/overlayd/overlayd/controlplane/durable"
 	"github.com/overlayd/overlayd/internal/route"
 )
 
@@ -111,42 +104,4 @@ func inherited(h *host, c controlplane.Choice, addresses, configured []netip.Add
 		return record{Stated: c.Stated}
 	}
 	return first(h, c, []netip.Addr{own.Addresses[0].Addr()}, configured)
-}
-
-func fileIn(dataDir string) string { return filepath.Join(dataDir, "underlay.json") }
-
-// load returns nil if there is no record.
-func load(dataDir string) (*record, error) {
-	b, err := os.ReadFile(fileIn(dataDir))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	r := new(record)
-	if err = json.Unmarshal(b, r); err == nil {
-		_, err = route.ParseAllowed(r.Allowed.Words())
-	}
-	if err != nil {
-		return nil, fmt.Errorf("%s is damaged: %w", fileIn(dataDir), err)
-	}
-	return r, nil
-}
-
-// encode returns the content of the file, or nil for a nil record.
-func (r *record) encode() []byte {
-	if r == nil {
-		return nil
-	}
-	b, _ := json.MarshalIndent(r, "", "  ") // all its types can be encoded
-	return append(b, '\n')
-}
-
-// store replaces the file, or removes it if content is nil.
-func store(dataDir string, content []byte) error {
-	if content == nil {
-		return os.RemoveAll(fileIn(dataDir))
-	}
-	return durable.Write(fileIn(dataDir), durable.Bytes(content))
 }

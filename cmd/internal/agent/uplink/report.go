@@ -12,6 +12,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/printable"
 	"github.com/overlayd/overlayd/internal/route"
 )
 
@@ -59,7 +60,7 @@ func (t *Tracker) fixOn(host, list string) string {
 	if t.record == nil || !t.cfg.Allowed.IsZero() {
 		return fmt.Sprintf("set underlay.allow to [%s] in the configuration file of %s and restart overlayd", list, host)
 	}
-	return fmt.Sprintf("run `overlayctl node update --underlay %s` on %s", list, host)
+	return fmt.Sprintf("run `overlayctl node update --underlay %s` on %s", printable.Shell(list), host)
 }
 
 // Findings returns the problems of the allowed underlay.

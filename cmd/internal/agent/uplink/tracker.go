@@ -1,7 +1,6 @@
 package uplink
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"log/slog"
@@ -46,6 +45,7 @@ var (
 // Config configures a Tracker.
 type Config struct {
 	DataDir    string
+	Copy       string             // path of a copy of the record that lasts until a reboot; "" = none
 	Cluster    *controlplane.Node // nil = clustering is disabled
 	Allowed    route.Allowed      // underlay.allow; it overrides the record
 	Configured []netip.Addr       // underlay.addresses
@@ -69,7 +69,7 @@ type Tracker struct {
 	mu      sync.Mutex
 	record  *record // nil outside a cluster
 	joining *record // becomes the record of the next membership
-	stored  []byte  // the file's content
+	store   *store
 	pins    pins
 	scope   *route.Scope
 	devices []*device    // of the last snapshot
@@ -78,11 +78,10 @@ type Tracker struct {
 
 // New loads the record. Call Refresh before any traffic is sent, and then Run.
 func New(cfg Config) *Tracker {
-	t := &Tracker{cfg: cfg, health: health.New(cfg.Log), pins: pins{}}
+	t := &Tracker{cfg: cfg, health: health.New(cfg.Log), pins: pins{}, store: newStore(&cfg)}
 	if cfg.Cluster != nil {
 		var err error
-		t.record, err = load(cfg.DataDir)
-		t.stored = t.record.encode()
+		t.record, err = t.store.load()
 		t.health.Set(loadCheck, "", err)
 	}
 	return t
@@ -91,7 +90,7 @@ func New(cfg Config) *Tracker {
 // Restore installs the rule of a node whose daemon does not run yet, from its replica. It does not modify the data directory, and
 // uses neither cfg.Cluster nor cfg.Apply.
 func Restore(cfg Config, replica *state.Replica) error {
-	r, err := load(cfg.DataDir)
+	r, err := newStore(&cfg).load()
 	if r == nil || replica.Node(r.Node) == nil { // an earlier release may have left that cluster
 		return err
 	}
@@ -215,7 +214,8 @@ func (t *Tracker) refresh() error {
 		t.cfg.Changed()
 	}
 	t.record, t.devices, t.nodes = next, devices, m.others
-	if t.cfg.Rules != nil {
+	replicaIsLost := m.id != "" && t.cfg.Cluster.Tables().Index() == 0 // the rule in the kernel knows the peers
+	if t.cfg.Rules != nil && !replicaIsLost {
 		t.health.Set(guardCheck, "", t.cfg.Rules.SetUnderlay(t.guard(devices, next, scope, m)))
 	}
 	if !scope.Equal(t.scope) {
@@ -276,13 +276,11 @@ func (t *Tracker) save() error {
 	if r == nil {
 		r = t.joining // a crash must not lose the operator's list
 	}
-	content := r.encode()
-	if t.cfg.Cluster == nil || bytes.Equal(content, t.stored) {
+	if t.cfg.Cluster == nil {
 		return nil
 	}
-	if err := store(t.cfg.DataDir, content); err != nil {
+	if err := t.store.save(r); err != nil {
 		return fmt.Errorf("cannot save the allowed underlay: %w", err)
 	}
-	t.stored = content
 	return nil
 }
