@@ -24,6 +24,14 @@ type Blocker struct {
 	Zone func(device string, src netip.Addr) (name string, bound bool)
 }
 
+// OwnRule is the fix for a drop by one of overlayd's own rules.
+const OwnRule = "overlayd maintains that rule, and would undo a change: if the drop is not intended, change the network or its policies"
+
+// IsOwn reports whether overlayd maintains a chain. An accept there would bypass its isolation or a network policy.
+func IsOwn(table, chain string) bool {
+	return strings.HasPrefix(table, "overlayd") || strings.HasPrefix(chain, "OVERLAYD-")
+}
+
 // At describes a rule that package firewall has found.
 func At(r firewall.Rule) Blocker {
 	t := r.Base.Table
@@ -34,7 +42,11 @@ func At(r firewall.Rule) Blocker {
 }
 
 // Allow returns the fix that accepts the traffic directly ahead of the blocker, so that the rules before it still apply.
+// For a rule of overlayd it returns only a note.
 func (b Blocker) Allow(root fs.FS, rules ...Rule) Fix {
+	if IsOwn(b.Table, b.Chain) {
+		return Fix{Notes: []string{OwnRule}}
+	}
 	switch b.Family {
 	case "ip", "ip6":
 		rules = Family(rules, b.Family == "ip6")

@@ -174,3 +174,14 @@ func FuzzFiles(f *testing.F) {
 		}
 	})
 }
+
+func TestNoAcceptInOwnChains(t *testing.T) {
+	for _, b := range []Blocker{
+		{Family: "inet", Table: "overlayd-nat", Chain: "policy_denied_ingress", Number: 3},
+		{Iptables: "iptables", Family: "ip", Table: "filter", Chain: "OVERLAYD-FORWARD", Number: 1},
+	} {
+		if f := b.Allow(Host(), Rule{Protocol: "tcp", Port: 5432}); len(f.Commands) > 0 || f.String() != OwnRule {
+			t.Errorf("%s: %v", b.Chain, f)
+		}
+	}
+}

@@ -4,6 +4,7 @@ package kubernetes
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net"
@@ -219,20 +220,29 @@ func (g *grid) denials(t *testing.T) {
 		linktest.Must(t, has(out, pattern))
 		return strings.Join(strings.Fields(out), " ")
 	}
-	advice := regexp.MustCompile(`add to the \w+ of NetworkPolicy \S+ (\{.*?port: 80\}\]\})`)
+	// Both policies select their whole namespaces, so the advice is a new one.
+	advised := func(out, namespace string) string {
+		t.Helper()
+		var object struct{ Spec json.RawMessage }
+		text := regexp.MustCompile(`add a NetworkPolicy: .echo '(.*?)' \| kubectl apply`).FindStringSubmatch(out)
+		if text == nil || json.Unmarshal([]byte(text[1]), &object) != nil {
+			t.Fatalf("explain offers no new policy: %s", out)
+		}
+		return namespace + " " + string(object.Spec)
+	}
 
 	out := explain("y/yb x/xa:80", "n3.*LOST: overlayd drops it as policy_egress.*isolated by NetworkPolicy "+keys[0]+", and no rule allows 80/tcp to x/xa")
 	g.expect(t, false, yb.Namespace, xa.ips[0], 80)
 	yb.node.awaitDenial(t, "y/yb x/xa 80/tcp egress false .NetworkPolicy "+keys[0])
-	keys = g.only(t, "y "+fmt.Sprintf(egress, advice.FindStringSubmatch(out)[1]), "x "+fmt.Sprintf(ingress, ""))
+	keys = g.only(t, "y "+fmt.Sprintf(egress, ""), "x "+fmt.Sprintf(ingress, ""), advised(out, "y"))
 
 	out = explain("y/yb "+xa.ips[0].String()+" 80 --send", "n1.*LOST: overlayd drops it as policy_ingress.*isolated by NetworkPolicy "+keys[1])
 	explain("z/zb "+xa.service[1].String()+" 80", "kube-proxy: translates .*LOST: overlayd drops it as policy_ingress.*NetworkPolicy "+keys[1])
 	linktest.Must(t, has(sh(t, "%s", xa.node.quickCtl(t)+"policy denials"), "x y/yb x/xa 80/tcp ingress denied \\d+ NetworkPolicy "+keys[1]))
 	linktest.Must(t, has(sh(t, "%s", xa.node.quickCtl(t)+"drops"), `policy_ingress \D*[1-9]`))
-	keys = g.only(t, "y "+fmt.Sprintf(egress, "{}"), "x "+fmt.Sprintf(ingress, advice.FindStringSubmatch(out)[1]))
+	keys = g.only(t, "y "+fmt.Sprintf(egress, "{}"), advised(out, "x"), "x "+fmt.Sprintf(ingress, ""))
 
-	g.now(t, func(f flow) bool { return f.to("x") && !(f.from("yb") && f.on("80/tcp")) })
+	g.now(t, func(f flow) bool { return f.to("x") && !(f.from("yb") && f.to("xa") && f.on("80/tcp")) })
 	explain("y/yb "+xa.ips[0].String()+" 80 --send", "ingress of x/xa is allowed.*NetworkPolicy "+keys[1]+".*It arrives")
 	// Earlier steps have left other findings.
 	if out, _ := try(ctl + "doctor --cluster"); has(out, `(?i)policy[_ ](denied|ingress|egress|allows)|NetworkPolic|overlayd-nat`) == nil || has(out, "Examined|^Nothing is wrong") != nil {

@@ -99,7 +99,7 @@ func TestOnlyTestedLabelsLeaveTheHost(t *testing.T) {
 }
 
 func TestRemedyAllowsThePacket(t *testing.T) {
-	for source, want := range map[int]string{2: `{from: ["api"], ports: [5432/tcp]}`, 4: `["hosts"]`, 9: `["10.0.0.9/32"]`} {
+	for source, want := range map[int]string{2: `{from: ["api"], ports: [5432/tcp]}`, 4: `["10.0.0.4/32"]`, 9: `["10.0.0.9/32"]`} {
 		w, p := shop(`{"select":"db","ingress":[]}`).World(), toDB(source)
 		s := Bridged.Step(w, w.At(p.Dst), policy.Ingress, p)
 		if !strings.Contains(s.GetReason(), "isolated by policy p0") || !strings.Contains(s.GetRemedy(), want) {

@@ -1,13 +1,9 @@
 package netpolicy
 
 import (
-	"net/netip"
 	"os"
 	"path/filepath"
-	"reflect"
 	"testing"
-
-	"github.com/overlayd/overlayd/internal/policy"
 )
 
 // During an upgrade, a daemon reads the file of the former agent.
@@ -30,23 +26,5 @@ func TestPodFileFormat(t *testing.T) {
 	}
 	if written, _ := os.ReadFile(file); err != nil || string(written) != stored {
 		t.Errorf("got %s, %v", written, err)
-	}
-}
-
-func TestPodRule(t *testing.T) {
-	packet := policy.Packet{Src: netip.MustParseAddr("fd00::2"), Dst: netip.MustParseAddr("fd00::3"), Protocol: policy.SCTP, Port: 9}
-	ping := packet
-	ping.Protocol = policy.ICMPv6
-	got := []string{
-		podRule("shop", nil, policy.Ingress, packet),
-		podRule("shop", &policy.Subject{Group: "shop", Labels: policy.Labels{"app": "1", "a": "b"}}, policy.Egress, ping),
-		podRule("shop", &policy.Subject{Group: "no", Labels: policy.Labels{"y": "n"}}, policy.Egress, ping),
-	}
-	if want := []string{
-		`{from: [{ipBlock: {cidr: "fd00::2/128"}}], ports: [{protocol: SCTP, port: 9}]}`,
-		`{to: [{podSelector: {matchLabels: {app: "1"}}}]}`,
-		`{to: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: "no"}}, podSelector: {matchLabels: {"y": "n"}}}]}`,
-	}; !reflect.DeepEqual(got, want) {
-		t.Errorf("got %q", got)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/overlayd/overlayd/internal/firewall"
 	"github.com/overlayd/overlayd/internal/fix"
 	"github.com/overlayd/overlayd/internal/hostfacts"
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/internal/route"
 )
 
@@ -65,6 +66,12 @@ func firewallDrop(c *scene) {
 			remedy = "check that both directions of the connection pass here; if they do, " + c.sysctl("net.netfilter.nf_conntrack_tcp_be_liberal", 1)
 		case tooBigMessage(b[0]):
 			problem, effect = problem+sayTooBig, "senders do not learn the path MTU, so large transfers hang"
+		case c.staysApart(b[0]) && weight != "":
+			weight = api.WeightRisk
+			remedy = "Docker keeps the containers on " + gatewayBridge + " apart (enable_icc=false), and no network policy covers that bridge: connect to the server's address on a network that both share"
+		case c.bypassesPolicy(b) && weight != "":
+			weight = api.WeightRisk
+			remedy = "a network policy protects the container and does not cover this interface, so the rule keeps a way around it closed: connect on overlayd's network, and let the policy allow that"
 		case policyChain.MatchString(v.rule.Chain) && weight != "":
 			weight, remedy = api.WeightRisk, "the container engine or a network policy manages this chain; if the drop is not intended, change the networks, the service or the policy"
 		}
@@ -74,6 +81,30 @@ func firewallDrop(c *scene) {
 		}
 		c.add(weight, check, b, problem, effect, remedy)
 	}
+}
+
+// gatewayBridge connects the containers of all of Docker's overlay networks to their host.
+const gatewayBridge = "docker_gwbridge"
+
+// staysApart reports whether a packet was for another container on docker_gwbridge. Accepting it would join their networks.
+func (c *scene) staysApart(d *facts.KernelDrop) bool {
+	p, _ := c.packet(d)
+	return c.host && p.In == gatewayBridge && p.Out == gatewayBridge && !p.DNAT
+}
+
+// bypassesPolicy reports whether a new connection of a container with a network policy was dropped on an interface without policies.
+func (c *scene) bypassesPolicy(b batch) bool {
+	if !c.host || c.Daemon == nil {
+		return false
+	}
+	unpoliced := func(address netip.Addr, device string) bool {
+		n := c.containers[address]
+		return n != nil && slices.Contains(c.Daemon.Policed, n.Inode) && !strings.HasPrefix(device, ruleset.DevicePrefix)
+	}
+	return slices.ContainsFunc(b, func(d *facts.KernelDrop) bool {
+		p, _ := c.packet(d)
+		return !p.Reply && (unpoliced(d.Source, p.In) || unpoliced(d.Destination, p.Out))
+	})
 }
 
 // noRule reports drops by a netfilter hook that is no rule of the snapshot.

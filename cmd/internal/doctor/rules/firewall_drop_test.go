@@ -26,6 +26,14 @@ func TestFirewallDrop(t *testing.T) {
 		row{"overlayd's isolation", func(s snap) { by(s, "own_isolation") }, "", ""},
 		row{"predicted", func(s snap) { by(s, "forward_drop") }, "loss firewall_forward", ""},
 		row{"a network policy", func(s snap) { by(s, "forward_policy") }, "risk firewall_drop", "network policy"},
+		row{"between containers on docker_gwbridge", func(s snap) {
+			by(s, "forward_port").Route = cni0
+			s.Host.Link(cni0).Name = gatewayBridge
+		}, "risk masquerade_missing, risk firewall_drop", "enable_icc=false"},
+		row{"around a network policy", func(s snap) {
+			by(s, "forward_port")
+			s.Daemon = &facts.Daemon{Policed: []uint64{s.Inner[0].Inode}}
+		}, "risk firewall_drop", "keeps a way around it closed"},
 		row{"a stranger", func(s snap) { fromOutside(by(s, "input_closed")) }, "", ""},
 		row{"Swarm's gossip from a peer", func(s snap) { d := fromOutside(by(s, "input_closed")); d.Source, d.Port = other, 7946 }, "loss firewall_drop", "port 7946"},
 		row{"a scan from a peer", func(s snap) {

@@ -10,6 +10,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/firewall"
+	"github.com/overlayd/overlayd/internal/fix"
 	"github.com/overlayd/overlayd/internal/holders"
 	"github.com/overlayd/overlayd/internal/printable"
 )
@@ -37,6 +38,9 @@ func Filtered(h firewall.Handshake, opaque []string, command func(string) string
 			why += ", with the comment " + printable.Quote(r.Rule.Comment)
 		}
 		s := Drops("firewall", "its firewall drops "+what, why, fmt.Sprintf("accept the connection ahead of that: see `%s`", command(r.Rule.List())))
+		if r.Rule.Base != nil && fix.IsOwn(r.Rule.Base.Table.Name, r.Rule.Chain) {
+			s.Remedy = fix.OwnRule
+		}
 		if r.Unsure {
 			s.Check, s.Outcome, s.Decision, s.Reason = CheckDoubt, api.OutcomeUnknown, "its firewall may drop "+what, "that depends on "+why
 		}

@@ -1,0 +1,30 @@
+package netpolicy
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/overlayd/overlayd/cmd/internal/agent/endpoint"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/internal/policy"
+)
+
+func TestHold(t *testing.T) {
+	w := crowd(closing("web", policy.Selector{Name: "web"}))
+	held := map[string][2]bool{"web": {policy.Ingress: true}, "db": {policy.Ingress: true}}
+	Hold(w, held)
+	if got := fmt.Sprint(held); got != "map[db:[true false]]" {
+		t.Errorf("these stay held: %s", got)
+	}
+	if w.Allows(between(w, 0, 3, 80)) || !w.Allows(between(w, 3, 0, 80)) {
+		t.Error("db is not closed in just the direction in which it was isolated")
+	}
+}
+
+func TestWithTraits(t *testing.T) {
+	old := endpoint.Identity{Labels: policy.Labels{"tier": "web", "untested": "x"}}
+	got := WithTraits(old, &statev1.Traits{Labels: []string{"tier=db"}, Policy: dbSpec})
+	if fmt.Sprint(got.Labels) != "map[tier:db untested:x]" || got.Policy != dbSpec || old.Labels["tier"] != "web" {
+		t.Errorf("%+v from %+v", got, old)
+	}
+}
