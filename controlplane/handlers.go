@@ -182,7 +182,11 @@ func (s services) GetFigures(ctx context.Context, req *peerv1.GetFiguresRequest)
 	if flows, err := handler[func(context.Context) []*overlaydv1.Flow](s.handlers, connect.CodeUnimplemented, ""); err == nil && req.Flows {
 		figures.Flows = flows(ctx)
 	}
-	return &peerv1.GetFiguresResponse{Figures: figures}, nil
+	res := &peerv1.GetFiguresResponse{Figures: figures}
+	if list, err := handler[Lister](s.handlers, connect.CodeUnimplemented, ""); err == nil {
+		list(ctx, req, res)
+	}
+	return res, nil
 }
 
 func (s services) explainer() (Explainer, error) {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -16,10 +17,13 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
+var errClusterIgnored = errors.New("--cluster has no effect, because the overlayd of this host runs an older release than overlayctl: restart it")
+
 func (a *app) dropsCommand() *cobra.Command {
 	var (
 		network string
 		follow  bool
+		cluster bool
 		tail    int
 	)
 	cmd := &cobra.Command{
@@ -29,11 +33,16 @@ func (a *app) dropsCommand() *cobra.Command {
 explanation, and the time and headers of the last frame.
 
 With --follow it prints the most recent drops, then streams new ones until you
-interrupt it.`,
-		Example: "  overlayctl drops\n  overlayctl drops --network blue --follow",
+interrupt it.
+
+With --cluster it lists the counts of all nodes, without the frames.`,
+		Example: "  overlayctl drops\n  overlayctl drops --cluster\n  overlayctl drops --network blue --follow",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if cmd.Flags().Changed("tail") && !follow {
 				return errors.New("--tail needs --follow")
+			}
+			if cluster && follow {
+				return errors.New("--cluster and --follow exclude each other")
 			}
 			return exactly()(cmd, args)
 		},
@@ -41,10 +50,20 @@ interrupt it.`,
 			if follow {
 				return a.followDrops(cmd.Context(), network, tail)
 			}
+			if cluster {
+				req := &overlaydv1.ListDropsRequest{Network: network, Cluster: true}
+				return request(cmd, a, callTimeout, (*api.Client).ListDrops, req, func(res *overlaydv1.ListDropsResponse) error {
+					if len(res.Nodes) == 0 {
+						return errClusterIgnored
+					}
+					return orData(a, a.printClusterDrops)(res)
+				})
+			}
 			return request(cmd, a, callTimeout, (*api.Client).ListDrops, &overlaydv1.ListDropsRequest{Network: network}, orData(a, a.printDrops))
 		},
 	}
 	a.addOutput(cmd)
+	cmd.Flags().BoolVar(&cluster, "cluster", false, "show the drops of all nodes")
 	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "stream frames as they are dropped")
 	cmd.Flags().IntVarP(&tail, "tail", "n", -1, "with --follow, the `number` of earlier frames to show first (default: all buffered frames)")
 	completeFlag(cmd, "tail", completeNothing())
@@ -74,6 +93,28 @@ func (a *app) printDrops(res *overlaydv1.ListDropsResponse) error {
 		}
 	}
 	return t.flush()
+}
+
+// printClusterDrops groups the rows by reason, and explains each reason once.
+func (a *app) printClusterDrops(res *overlaydv1.ListDropsResponse) error {
+	drops := slices.SortedStableFunc(slices.Values(res.Drops), func(x, y *overlaydv1.Drop) int {
+		return cmp.Or(cmp.Compare(x.Reason, y.Reason), cmp.Compare(y.Count, x.Count))
+	})
+	t := a.newTable(left("REASON"), left("NODE"), left("NETWORK"), right("COUNT"), left("LAST"))
+	t.none = "Nothing was dropped on " + plural(uint64(len(res.Nodes)), "node") + "."
+	for i, d := range drops {
+		last := ""
+		if d.LastTime != nil {
+			last = ago(a.now(), d.LastTime.AsTime())
+		}
+		t.add(d.Reason, d.Node, d.Network, count(d.Count), last)
+		if i == len(drops)-1 || drops[i+1].Reason != d.Reason {
+			t.note(d.Help)
+		}
+	}
+	err := t.flush()
+	a.printMissing("drops", res.Missing)
+	return err
 }
 
 // origin says where a dropped frame came from and how long it was.

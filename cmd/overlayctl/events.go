@@ -153,18 +153,23 @@ func (a *app) printEvents(req *overlaydv1.ListEventsRequest, res *overlaydv1.Lis
 
 func (a *app) local(t *timestamppb.Timestamp) time.Time { return t.AsTime().In(a.now().Location()) }
 
-// printGaps says on stderr what an answer lacks.
-func (a *app) printGaps(res *overlaydv1.ListEventsResponse) {
+// printMissing says on stderr which nodes have not sent a list, such as their "events".
+func (a *app) printMissing(list string, missing []*overlaydv1.MissingNode) {
 	var reasons []string
 	nodes := map[string][]string{}
-	for _, m := range res.Missing {
+	for _, m := range missing {
 		if nodes[m.Reason] = append(nodes[m.Reason], m.Node); len(nodes[m.Reason]) == 1 {
 			reasons = append(reasons, m.Reason)
 		}
 	}
 	for _, why := range reasons {
-		fmt.Fprintf(a.stderr, "No events from %s: %s.\n", strings.Join(nodes[why], ", "), why)
+		fmt.Fprintf(a.stderr, "No %s from %s: %s.\n", list, strings.Join(nodes[why], ", "), why)
 	}
+}
+
+// printGaps says on stderr what an answer lacks.
+func (a *app) printGaps(res *overlaydv1.ListEventsResponse) {
+	a.printMissing("events", res.Missing)
 	if res.Omitted > 0 {
 		fmt.Fprintf(a.stderr, "The list lacks %s of other nodes: choose a shorter period, or a --kind.\n", plural(uint64(res.Omitted), "older event"))
 	}

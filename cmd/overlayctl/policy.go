@@ -42,7 +42,8 @@ func (a *app) policyApplyCommand() *cobra.Command {
 		Use:   "apply FILE",
 		Short: "Create or replace the policies of a file",
 		Long: `apply creates or replaces all policies of a file, or none. Other policies of the
-network stay. Run it on a manager. - reads the standard input.
+network stay. It says which containers each name and label matches now. Run it
+on a manager. - reads the standard input.
 
   network: blue
   policies:
@@ -70,6 +71,7 @@ denials lists what it would deny.`,
 				for _, c := range res.Changes {
 					verb := map[bool]string{false: "is", true: "would be"}[req.DryRun]
 					lines = append(lines, printable.Line(fmt.Sprintf("Policy %s of network %s %s %s.", c.Name, c.Network, verb, c.Action)))
+					lines = append(lines, matchLines(c)...)
 				}
 				return a.answer(res, "%s", strings.Join(lines, "\n"))
 			})
@@ -78,6 +80,24 @@ denials lists what it would deny.`,
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "only check the file, and list the changes")
 	a.addOutput(cmd)
 	return cmd
+}
+
+// matchLines says what each selector of a policy matches.
+func matchLines(c *overlaydv1.PolicyChange) (lines []string) {
+	add := func(role string, m *overlaydv1.SelectorMatch) {
+		names := cmp.Or(strings.Join(m.Containers, ", "), "nothing")
+		if more := int(m.Count) - len(m.Containers); more > 0 {
+			names += fmt.Sprintf(" and %d more", more)
+		}
+		lines = append(lines, printable.Line(fmt.Sprintf("  %s %s matches %s", role, m.Selector, names)))
+	}
+	if c.Select != nil {
+		add("select", c.Select)
+	}
+	for _, m := range c.Peers {
+		add("peer", m)
+	}
+	return lines
 }
 
 // readPolicies checks a file, so that an error has its name and needs no daemon.
@@ -110,12 +130,16 @@ func (a *app) policyListCommand() *cobra.Command {
 		Long: `list shows the policies from files, from the labels of containers and from
 Kubernetes, where NETWORK is a namespace. SELECTED counts the containers that a
 policy applies to. INGRESS and EGRESS have what it allows; - leaves a direction
-open.`,
+open.
+
+It asks all nodes for the ways around the policies, such as a network of another
+driver, and prints them on the standard error.`,
 		Example:           "  overlayctl policy list\n  overlayctl policy list shop_default -o json",
 		Args:              atMost("the name of a network"),
 		ValidArgsFunction: positions(a.completeClusterNetwork()),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return request(cmd, a, callTimeout, (*api.Client).ListPolicies, &overlaydv1.ListPoliciesRequest{Network: strings.Join(args, "")}, orData(a, a.printPolicies))
+			req := &overlaydv1.ListPoliciesRequest{Network: strings.Join(args, ""), Gaps: true}
+			return request(cmd, a, callTimeout, (*api.Client).ListPolicies, req, orData(a, a.printPolicies))
 		},
 	}
 	a.addOutput(cmd)
@@ -134,7 +158,19 @@ func (a *app) printPolicies(res *overlaydv1.ListPoliciesResponse) error {
 		}
 		t.add(p.Network, p.Name, p.Source, p.Mode, p.Select, fmt.Sprint(p.Selected), allows("ingress", p.Ingress), allows("egress", p.Egress))
 	}
-	return t.flush()
+	if err := t.flush(); err != nil {
+		return err
+	}
+	for _, g := range res.Gaps {
+		prefix, text := "warning", g.Problem
+		if g.Intended {
+			prefix = "note"
+		} else if g.Fix != "" {
+			text += ": " + g.Fix
+		}
+		fmt.Fprintf(a.stderr, "%s: %s\n", prefix, printable.Line(text))
+	}
+	return nil
 }
 
 func (a *app) policyRemoveCommand() *cobra.Command {
@@ -159,34 +195,68 @@ that no policy selects any more is open to its network.`,
 }
 
 func (a *app) policyDenialsCommand() *cobra.Command {
+	req := new(overlaydv1.ListDenialsRequest)
 	cmd := &cobra.Command{
 		Use:   "denials",
-		Short: "List what the policies have denied on this host",
+		Short: "List what the policies have denied, on this host or on all",
 		Long: `denials lists the packets that policies have denied on this host in the last
 hour, and those that policies in audit mode would have denied in the last two
 days. It leaves out what the policies allow by now. Ingress is checked on the
-destination's host, and egress on the source's.`,
-		Example:           "  overlayctl policy denials",
+destination's host, and egress on the source's.
+
+With --cluster it lists the 500 most frequent denials of each other node too.`,
+		Example:           "  overlayctl policy denials\n  overlayctl policy denials --cluster",
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return request(cmd, a, callTimeout, (*api.Client).ListDenials, &overlaydv1.ListDenialsRequest{}, orData(a, a.printDenials))
+			return request(cmd, a, callTimeout, (*api.Client).ListDenials, req, func(res *overlaydv1.ListDenialsResponse) error {
+				if req.Cluster && len(res.Nodes) == 0 {
+					return errClusterIgnored
+				}
+				return orData(a, a.printDenials)(res)
+			})
 		},
 	}
+	cmd.Flags().BoolVar(&req.Cluster, "cluster", false, "list the denials of all nodes")
 	a.addOutput(cmd)
 	a.addWatch(cmd)
 	return cmd
 }
 
 func (a *app) printDenials(res *overlaydv1.ListDenialsResponse) error {
-	t := a.newTable(left("NETWORK"), left("FROM"), left("TO"), left("PORT"), left("VERDICT"), right("PACKETS"), left("ISOLATED BY"))
-	t.none = "No denials on this host."
-	for _, d := range res.Denials {
-		verdict := map[bool]string{false: " denied", true: " would be denied"}[d.Audit]
-		t.add(d.Network, cmp.Or(d.SourceName, d.Source), cmp.Or(d.DestinationName, d.Destination), d.Port, d.Direction+verdict, count(d.Packets), strings.Join(d.Policies, ", "))
+	cluster := len(res.Nodes) > 0
+	columns := []column{left("NETWORK"), left("FROM"), left("TO"), left("PORT"), left("VERDICT"), right("PACKETS"), left("ISOLATED BY")}
+	none := "No denials on this host."
+	if cluster {
+		columns = slices.Insert(columns, 0, left("NODE"))
+		none = "No denials on " + plural(uint64(len(res.Nodes)), "node") + "."
 	}
-	if err := t.flush(); err != nil || !res.Incomplete {
+	t := a.newTable(columns...)
+	t.none = none
+	for _, d := range res.Denials {
+		verdict := d.Direction + " denied"
+		if d.Audit {
+			verdict = d.Direction + " would be denied"
+		}
+		cells := []string{d.Network, cmp.Or(d.SourceName, d.Source), cmp.Or(d.DestinationName, d.Destination), d.Port, verdict, count(d.Packets), strings.Join(d.Policies, ", ")}
+		if cluster {
+			cells = slices.Insert(cells, 0, d.Node)
+		}
+		t.add(cells...)
+	}
+	if err := t.flush(); err != nil {
 		return err
 	}
-	return a.warn([]string{"the kernel's record may be full, so newer kinds of packets may be missing: `overlayctl drops` counts all denials"})
+	a.printMissing("denials", res.Missing)
+	var warnings []string
+	switch {
+	case res.Incomplete && cluster:
+		warnings = append(warnings, "a node has more denials than it has sent: run this command there; `overlayctl drops --cluster` counts all")
+	case res.Incomplete:
+		warnings = append(warnings, "the kernel's record may be full, so newer kinds of packets may be missing: `overlayctl drops` counts all denials")
+	}
+	if res.Withheld {
+		warnings = append(warnings, "a worker does not see other nodes' denials on encrypted networks: run this command on a manager")
+	}
+	return a.warn(warnings)
 }

@@ -68,6 +68,7 @@ func newDockerEngine(cfg *config.Config, m *member, store *fdstore.Store, log *s
 			ExclusivePort: func() uint16 { return exclusive(port()) }, Clamp: d.clamp, Log: log,
 		})
 		d.plugin = docker.NewPlugin(d.reconciler.Driver(), log)
+		m.policies.Docker = d.reconciler.Containers
 		m.agent.DNS.Fronts = directory.NewFronts(m.agent.DNS, d.reconciler.Inventory, store, m.agent.Health)
 		c.UseBridges(docker.NewBridges(cfg.Docker.Engine))
 	}

@@ -4,14 +4,17 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/netip"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/internal/policy"
 	"github.com/overlayd/overlayd/internal/printable"
 	"github.com/overlayd/overlayd/vtep"
 )
@@ -73,7 +76,35 @@ func (n *node) flows(ctx context.Context) (out []*overlaydv1.Flow) {
 			flow.DropReason = f.Reason.String()
 		}
 	}
+	return append(out, n.deniedFlows(ctx)...)
+}
+
+// deniedFlows returns what network policy denies on this host. The kernel drops those packets, so the samples do not show that.
+func (n *node) deniedFlows(ctx context.Context) (out []*overlaydv1.Flow) {
+	networks := n.member.cp.Tables().Networks()
+	for _, d := range n.member.policies.DenialsForPeer(ctx).Denials {
+		isolated := d.Destination
+		if d.Direction == policy.Egress.String() {
+			isolated = d.Source
+		}
+		flow := &overlaydv1.Flow{Network: d.Network, Client: d.Source, Server: d.Destination, Port: d.Port, Denied: d.Packets, Policies: d.Policies, Audit: d.Audit}
+		if n.member.networkID(d.Network) == "" { // the denial of a pod names its Kubernetes namespace
+			flow.Network = networkWith(networks, isolated)
+		}
+		out = append(out, flow)
+	}
 	return out
+}
+
+// networkWith returns the name of the first network that has an address, or "".
+func networkWith(networks []*statev1.Network, address string) string {
+	a, _ := netip.ParseAddr(address) // no subnet has an invalid one
+	for _, n := range networks {
+		if convert.Contains(convert.Prefixes(n.Subnets), a) {
+			return n.Name
+		}
+	}
+	return ""
 }
 
 // statistics returns this host's statistics.

@@ -24,6 +24,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/internal/fdstore"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
+	"github.com/overlayd/overlayd/internal/policy/coverage"
 	"github.com/overlayd/overlayd/internal/route"
 	"github.com/overlayd/overlayd/internal/watchdog"
 	"github.com/overlayd/overlayd/vtep"
@@ -72,6 +73,14 @@ func (s scraped) DNSRefusals() map[string]uint64 {
 		return nil
 	}
 	return s.member.agent.DNS.Refusals()
+}
+
+// PolicyGaps is read by package metrics.
+func (s scraped) PolicyGaps() []coverage.Gap {
+	if s.member == nil {
+		return nil
+	}
+	return s.member.policies.Coverage(context.Background(), false).Gaps // its requests have time limits
 }
 
 // failure marks an error as caused by the host, not the configuration, even though it cites a position in the file.
@@ -173,6 +182,7 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 		member.cp.SetReporter(shown.reportForPeer)
 		member.cp.SetFigures(shown.statistics)
 		member.cp.SetFlows(shown.flows)
+		member.cp.SetLister(shown.listForPeer)
 		member.cp.SetCapturer(shown.captureForPeer)
 	}
 	if sys.host != nil {

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"errors"
 	"runtime/debug"
 
@@ -35,6 +36,12 @@ type DropLog interface {
 	Drops() []*overlaydv1.Drop
 	// Samples returns the buffered samples with a Seq above after, oldest first.
 	Samples(after uint64) []*overlaydv1.DropSample
+}
+
+// ClusterDropLog is implemented by a Node that can ask the other nodes of its cluster for their drops.
+type ClusterDropLog interface {
+	// ClusterDrops answers a ListDropsRequest with cluster set. network may be "".
+	ClusterDrops(ctx context.Context, network string) (*overlaydv1.ListDropsResponse, error)
 }
 
 // Node is the backend of a Server. It must be safe for concurrent use.

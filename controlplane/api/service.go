@@ -95,7 +95,14 @@ func (s nodeService) ListFDB(_ context.Context, req *overlaydv1.ListFDBRequest) 
 	return res, nil
 }
 
-func (s nodeService) ListDrops(_ context.Context, req *overlaydv1.ListDropsRequest) (*overlaydv1.ListDropsResponse, error) {
+func (s nodeService) ListDrops(ctx context.Context, req *overlaydv1.ListDropsRequest) (*overlaydv1.ListDropsResponse, error) {
+	if req.Cluster {
+		log, ok := s.node.(ClusterDropLog)
+		if !ok {
+			return nil, ErrNotMember()
+		}
+		return log.ClusterDrops(ctx, req.Network)
+	}
 	if err := s.checkNetwork(req.Network); err != nil {
 		return nil, err
 	}

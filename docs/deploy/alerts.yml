@@ -70,6 +70,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: {{ $value | humanize }} frames per second are dropped on {{ $labels.network }}: {{ $labels.reason }}"
           description: "overlayctl drops explains the reason and shows a frame."
+      - alert: OverlaydPolicyGap
+        expr: overlayd_policy_gaps{intended="false"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: a network policy does not hold: {{ $labels.kind }}"
+          description: "A container may be open although a policy is declared for it. overlayctl policy list names the gap, with a fix."
       - alert: OverlaydQueueFull
         expr: rate(overlayd_receive_overflow_total[5m]) + on (instance) sum by (instance) (rate(overlayd_tap_overflow_total[5m])) > 1
         for: 5m

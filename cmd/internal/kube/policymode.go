@@ -96,7 +96,7 @@ func (p *policyCheck) reconcile(context.Context) error {
 	var unaudited error
 	if p.mode == policyAudit {
 		unaudited = tooOld(p.kube.cachedNodes())
-		text, remedy = "overlayd only audits them", "see what they would deny with `overlayctl policy denials` on each node, and then "+remedy
+		text, remedy = "overlayd only audits them", "see what they would deny with `overlayctl policy denials --cluster`, and then "+remedy
 	}
 	return errors.Join(&problem{"PolicyNotEnforced", "NetworkPolicies exist, but " + text + " on this node, so its pods accept all connections", remedy}, unaudited)
 }

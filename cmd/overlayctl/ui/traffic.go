@@ -26,10 +26,33 @@ type ends struct {
 
 type talk struct {
 	ends
-	Sent     float64 `json:"sent"` // by the client, in bytes a second
-	Received float64 `json:"received"`
-	Drops    uint32  `json:"drops"`
-	Reason   string  `json:"reason"`
+	Sent     float64  `json:"sent"` // by the client, in bytes a second
+	Received float64  `json:"received"`
+	Drops    uint32   `json:"drops"`
+	Reason   string   `json:"reason"`
+	Denied   uint64   `json:"denied"`  // packets, by network policy
+	Audited  uint64   `json:"audited"` // packets that policies in audit mode would deny
+	Policies []string `json:"policies"`
+}
+
+func (t *talk) add(f *overlaydv1.Flow) {
+	t.Drops += f.Drops
+	t.Reason = cmp.Or(t.Reason, f.DropReason)
+	if f.Reply {
+		t.Received += f.Rate
+	} else {
+		t.Sent += f.Rate
+	}
+	if f.Audit {
+		t.Audited += f.Denied
+	} else {
+		t.Denied += f.Denied
+	}
+	for _, name := range f.Policies {
+		if !slices.Contains(t.Policies, name) {
+			t.Policies = append(t.Policies, name)
+		}
+	}
 }
 
 func (s *Server) sample(ctx context.Context) (*traffic, error) {
@@ -64,19 +87,14 @@ func talks(res *overlaydv1.GetLiveResponse, name func(*overlaydv1.Endpoint) stri
 		for _, f := range host.Flows {
 			k := ends{cmp.Or(names[[2]string{f.Network, f.Client}], f.Client), cmp.Or(names[[2]string{f.Network, f.Server}], f.Server), f.Port, f.Network}
 			if sums[k] == nil {
-				sums[k] = &talk{ends: k}
+				sums[k] = &talk{ends: k, Policies: []string{}}
 				out = append(out, sums[k])
 			}
-			t := sums[k]
-			if t.Drops, t.Reason = t.Drops+f.Drops, cmp.Or(t.Reason, f.DropReason); f.Reply {
-				t.Received += f.Rate
-			} else {
-				t.Sent += f.Rate
-			}
+			sums[k].add(f)
 		}
 	}
 	slices.SortFunc(out, func(a, b *talk) int {
-		return cmp.Or(cmp.Compare(b.Drops, a.Drops), cmp.Compare(b.Sent+b.Received, a.Sent+a.Received), cmp.Compare(a.Client+a.Server+a.Port, b.Client+b.Server+b.Port))
+		return cmp.Or(cmp.Compare(b.Denied, a.Denied), cmp.Compare(b.Drops, a.Drops), cmp.Compare(b.Sent+b.Received, a.Sent+a.Received), cmp.Compare(a.Client+a.Server+a.Port, b.Client+b.Server+b.Port))
 	})
 	return out[:min(len(out), maxTalks)]
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/overlayd/overlayd/controlplane"
+	"github.com/overlayd/overlayd/internal/policy/coverage"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/hostnet"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
@@ -95,6 +96,9 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	if d, ok := c.src.(interface{ DNSRefusals() map[string]uint64 }); ok {
 		s.dns = d.DNSRefusals()
+	}
+	if p, ok := c.src.(interface{ PolicyGaps() []coverage.Gap }); ok {
+		s.gaps = p.PolicyGaps()
 	}
 	if m, ok := c.src.(Member); ok {
 		if h, in := m.Health(); in {

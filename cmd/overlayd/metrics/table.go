@@ -1,10 +1,12 @@
 package metrics
 
 import (
+	"strconv"
 	"strings"
 
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/internal/policy/coverage"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/hostnet"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
@@ -20,6 +22,7 @@ type snapshot struct {
 	tracking hostnet.Tracking     // zero: not known
 	dns      map[string]uint64    // refused queries by reason
 	cluster  *controlplane.Health // nil outside a cluster
+	gaps     []coverage.Gap
 }
 
 // add emits one sample with its label values.
@@ -40,6 +43,10 @@ var table = []metric{
 			add(float64(n), reason)
 		}
 	}},
+	{
+		"policy_gaps", "Ways around network policies that this node knows of. `overlayctl policy list` names them.",
+		[]string{"network", "kind", "intended"}, policyGaps,
+	},
 	tracked("host_connections", "Entries in the conntrack table of the host's network namespace.",
 		func(t *hostnet.Tracking) uint64 { return t.Entries }),
 	tracked("host_connections_limit", "Maximum number of entries in the conntrack table.",
@@ -329,4 +336,18 @@ func flag(b bool) float64 {
 // Label converts the name of a reason to snake_case, to match the drop reasons.
 func Label(reason interface{ String() string }) string {
 	return strings.ReplaceAll(reason.String(), " ", "_")
+}
+
+func policyGaps(s *snapshot, add add) {
+	type series struct {
+		network string
+		kind    coverage.Kind
+	}
+	counts := map[series]int{}
+	for _, g := range s.gaps {
+		counts[series{g.Network, g.Kind}]++
+	}
+	for x, n := range counts {
+		add(float64(n), x.network, string(x.kind), strconv.FormatBool(x.kind.Intended()))
+	}
 }

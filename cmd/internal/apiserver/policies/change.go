@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -14,7 +15,6 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/internal/policy"
 	"github.com/overlayd/overlayd/internal/policy/policyfile"
 )
 
@@ -26,6 +26,24 @@ type Service struct {
 	Cluster *controlplane.Node
 	Agent   *agent.Agent
 	Pods    *netpolicy.Pods
+	// Docker returns the engine's containers that have a policy label or are on one of some networks, and whether the engine has
+	// answered. It is nil without an engine.
+	Docker func(ctx context.Context, networks map[string]bool) (all []netpolicy.DockerContainer, listed bool)
+
+	recent recent
+}
+
+// key returns the key of the policies of a network. Docker shows a network of the cluster to a Swarm as NAME_swarm.
+func (s *Service) key(name string) string {
+	key := policyfile.NetworkKey(name)
+	original, isCopy := strings.CutSuffix(key, "-swarm")
+	if !isCopy || s.network(key) != nil {
+		return key
+	}
+	if n := s.network(original); n != nil && n.Docker == nil {
+		return original
+	}
+	return key
 }
 
 // network returns the network whose policies are stored under a key, or nil.
@@ -47,6 +65,7 @@ func (s *Service) ApplyPolicies(ctx context.Context, req *overlaydv1.ApplyPolici
 	if err := s.Cluster.Fresh(ctx); err != nil {
 		return nil, convert.APIError(err)
 	}
+	file.Network = s.key(file.Network)
 	t, n := s.Cluster.Tables(), s.network(file.Network)
 	var endpoints []*statev1.Endpoint
 	if n != nil {
@@ -84,42 +103,10 @@ func (s *Service) ApplyPolicies(ctx context.Context, req *overlaydv1.ApplyPolici
 	}
 	if n == nil {
 		res.Warnings = []string{fmt.Sprintf("there is no network %s yet, so the policies wait for it: check the name in `overlayctl network ls`", file.Network)}
-	} else {
-		res.Warnings = warnings(n, file, s.Agent.Policies.World(n.Id), slices.ContainsFunc(endpoints, func(e *statev1.Endpoint) bool { return e.Container.GetName() != "" }))
+		return res, nil
 	}
+	s.review(ctx, n, file, res)
 	return res, nil
-}
-
-// warnings names what is valid, and probably not what the author means. w may be nil.
-func warnings(n *statev1.Network, file *policyfile.File, w *policy.World, docker bool) (out []string) {
-	names, egress := map[string]bool{}, false
-	for i := 0; w != nil && i < len(w.Subjects); i++ {
-		for _, name := range w.Subjects[i].Names {
-			names[name] = true
-		}
-	}
-	var absent []string
-	for _, p := range file.Policies {
-		selectors := []policy.Selector{p.Selector}
-		for _, r := range slices.Concat(p.Rules[:]...) {
-			for _, peer := range r.Peers {
-				selectors = append(selectors, peer.Subjects)
-			}
-		}
-		for _, s := range selectors {
-			if s.Name != "" && !names[s.Name] {
-				names[s.Name], absent = true, append(absent, s.Name)
-			}
-		}
-		egress = egress || p.Isolates[policy.Egress]
-	}
-	if len(absent) > 0 {
-		out = append(out, fmt.Sprintf("no container on network %s has these names now: %s", n.Name, agent.FirstOf(absent, 10)))
-	}
-	if egress && n.WayOut && (docker || n.Docker != nil) {
-		out = append(out, "Docker's containers reach the outside by docker_gwbridge, which no policy covers: make the network internal to close that")
-	}
-	return out
 }
 
 func (s *Service) propose(ctx context.Context, set *statev1.SetPolicies) error {
@@ -135,7 +122,7 @@ func (s *Service) RemovePolicies(ctx context.Context, req *overlaydv1.RemovePoli
 		return nil, convert.APIError(err)
 	}
 	keys := []string{policyfile.NetworkKey(req.Network)}
-	keys = append(keys, netpolicy.Keys(s.network(keys[0]))...)
+	keys = append(keys, netpolicy.Keys(s.network(s.key(req.Network)))...)
 	set, missing := new(statev1.SetPolicies), map[string]bool{}
 	for _, name := range req.Names {
 		missing[name] = true

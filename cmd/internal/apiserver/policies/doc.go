@@ -1,5 +1,8 @@
 // Package policies implements overlayd.v1.PolicyService, and the questions of `overlayctl explain` about network policy.
 //
-// change.go applies and removes policies, and show.go reads. Any goroutine may call a Service, which starts none. The package must
-// not import package explain.
+//	change.go    applies and removes policies; review.go says what a file matches
+//	show.go      lists and explains them; denials.go lists what they have denied
+//	snapshot.go  reads the input of package coverage; gaps.go collects its results from all nodes
+//
+// Any goroutine may call a Service, which starts none. The package must not import package explain.
 package policies

@@ -3,18 +3,20 @@ package policies
 import (
 	"cmp"
 	"context"
-	"net/netip"
+	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
 	"github.com/overlayd/overlayd/cmd/internal/netpolicy"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/internal/netfilter/enforce"
-	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/internal/policy"
+	"github.com/overlayd/overlayd/internal/policy/coverage"
 	"github.com/overlayd/overlayd/internal/policy/policyfile"
 )
 
@@ -32,26 +34,20 @@ func (s *Service) ListPolicies(ctx context.Context, req *overlaydv1.ListPolicies
 	if err := s.Agent.CatchUp(ctx); err != nil {
 		return nil, convert.APIError(err)
 	}
-	t, res, key, exists := s.Cluster.Tables(), new(overlaydv1.ListPoliciesResponse), policyfile.NetworkKey(req.Network), map[string]bool{}
-	for _, n := range t.Networks() {
-		for _, k := range netpolicy.Keys(n) {
-			exists[k] = true
-		}
-		if key == "" || slices.Contains(netpolicy.Keys(n), key) {
-			res.Policies = append(res.Policies, describe(s.Agent.Policies.World(n.Id), netpolicy.Bridged)...)
-		}
+	keys := []string{policyfile.NetworkKey(req.Network), s.key(req.Network)}
+	if n := s.network(keys[1]); n != nil {
+		keys = append(keys, n.Name)
 	}
-	waiting := new(policy.World)
-	for _, stored := range t.Policies() {
-		if !exists[stored.Network] {
-			p, _ := policyfile.Load(stored.Network, stored.Name, stored.Spec) // it shows what is in force
-			waiting.Policies = append(waiting.Policies, p)
-		}
+	wanted := func(network string) bool { return req.Network == "" || slices.Contains(keys, network) }
+
+	res, worlds := new(overlaydv1.ListPoliciesResponse), s.worlds(proposal{}, true)
+	all := slices.Concat(describe(&policy.World{Policies: s.waiting()}, netpolicy.Bridged), describe(s.Pods.World(), netpolicy.Kubernetes))
+	for _, w := range worlds {
+		all = append(all, describe(w, netpolicy.Bridged)...)
 	}
-	for _, p := range append(describe(waiting, netpolicy.Bridged), describe(s.Pods.World(), netpolicy.Kubernetes)...) {
-		if key == "" || key == p.Network {
-			res.Policies = append(res.Policies, p)
-		}
+	res.Policies = slices.DeleteFunc(all, func(p *overlaydv1.Policy) bool { return !wanted(p.Network) })
+	if req.Gaps {
+		res.Gaps = gapMessages(slices.DeleteFunc(s.clusterGaps(ctx, worlds), func(g coverage.Gap) bool { return !wanted(g.Network) }))
 	}
 	slices.SortFunc(res.Policies, func(a, b *overlaydv1.Policy) int {
 		return cmp.Or(cmp.Compare(a.Network, b.Network), cmp.Compare(a.Source, b.Source), cmp.Compare(a.Name, b.Name))
@@ -90,69 +86,49 @@ func describe(w *policy.World, r netpolicy.Runtime) (out []*overlaydv1.Policy) {
 	return out
 }
 
-// ListDenials reads the kernel's records.
-func (s *Service) ListDenials(context.Context, *overlaydv1.ListDenialsRequest) (*overlaydv1.ListDenialsResponse, error) {
-	res := new(overlaydv1.ListDenialsResponse)
-	for _, n := range s.Cluster.Tables().Networks() {
-		all, err := s.Agent.Policies.Denials(n)
-		if err != nil {
-			return nil, api.Errorf(api.Refused, "", "network %s: %w", n.Name, err)
-		}
-		addDenials(res, all, s.Agent.Policies.World(n.Id), netpolicy.Bridged, n.Name)
-	}
-	if w := s.Pods.World(); w != nil {
-		all, err := ruleset.ReadDenials()
-		if err != nil {
-			return nil, api.Errorf(api.Refused, "", "%w", err)
-		}
-		addDenials(res, all, w, netpolicy.Kubernetes, "")
-	}
-	slices.SortFunc(res.Denials, func(a, b *overlaydv1.Denial) int {
-		return cmp.Or(cmp.Compare(b.Packets, a.Packets), cmp.Compare(a.Destination, b.Destination), cmp.Compare(a.Port, b.Port), cmp.Compare(a.Source, b.Source))
-	})
-	return res, nil
-}
-
-// addDenials leaves out what the policies allow by now.
-func addDenials(res *overlaydv1.ListDenialsResponse, all []enforce.Denial, w *policy.World, r netpolicy.Runtime, network string) {
-	if len(all) == 0 || w == nil {
-		return
-	}
-	res.Incomplete = res.Incomplete || len(all) >= enforce.MaxDenials
-	at := map[netip.Addr]*policy.Subject{}
-	for i := range w.Subjects {
-		for _, a := range w.Subjects[i].Addresses {
-			at[a] = &w.Subjects[i]
-		}
-	}
-	name := func(a netip.Addr) string { return cmp.Or(at[a], new(policy.Subject)).Name }
-	for _, d := range all {
-		shown := &overlaydv1.Denial{
-			Network: network, Direction: d.Direction.String(), Audit: d.Audit, Port: d.Destination().String(), Packets: d.Packets,
-			Source: d.Src.String(), SourceName: name(d.Src), Destination: d.Dst.String(), DestinationName: name(d.Dst),
-		}
-		if s := at[d.Peer(1-d.Direction)]; s != nil {
-			v := w.Decide(s, d.Direction, d.Packet)
-			if !v.Denied && !v.Audited {
-				continue
-			}
-			shown.Network, shown.Policies = s.Group, r.Titles(v.Isolating)
-		}
-		res.Denials = append(res.Denials, shown)
-	}
-}
-
 // ExplainContainer returns the step of `overlayctl explain`, or nil.
 func (s *Service) ExplainContainer(e *statev1.Endpoint, d policy.Direction, p policy.Packet) *overlaydv1.Step {
 	w := s.Agent.Policies.World(e.Network)
 	_, id, local := s.Agent.InVTEP(e)
-	if w == nil || !local {
+	if w == nil || len(w.Subjects) == 0 || !local {
 		return nil
 	}
-	if i := slices.IndexFunc(w.Subjects, func(s policy.Subject) bool { return s.ID == id }); i >= 0 {
-		return netpolicy.Bridged.Step(w, &w.Subjects[i], d, p)
+	i := slices.IndexFunc(w.Subjects, func(s policy.Subject) bool { return s.ID == id })
+	if i < 0 {
+		return nil
 	}
-	return nil
+	step := netpolicy.Bridged.Step(w, &w.Subjects[i], d, p)
+	gaps := s.gapsOf(e.Network, w, id)
+	switch {
+	case gaps == "":
+		return step
+	case step == nil:
+		return verdict.Passes(netpolicy.Check, fmt.Sprintf("no policy isolates the %v of %s", d, w.Subjects[i].Name), gaps)
+	}
+	step.Reason += "; but " + gaps
+	return step
+}
+
+// gapsOf words the unintended gaps of a local container, and those of the policies of its network. It returns "" if there is none.
+func (s *Service) gapsOf(network string, w *policy.World, subject string) string {
+	const most = 3
+	ctx, cancel := context.WithTimeout(context.Background(), freshTime)
+	defer cancel()
+	snapshot := s.snapshot(ctx, map[string]*policy.World{network: w})
+	snapshot.Containers = slices.DeleteFunc(snapshot.Containers, func(c coverage.Container) bool {
+		return !slices.ContainsFunc(c.Subjects, func(x policy.Subject) bool { return x.ID == subject })
+	})
+	// A policy that selects nothing may be meant for a container that has no other.
+	if len(snapshot.Containers) == 1 && !snapshot.Protected(&snapshot.Containers[0]) {
+		snapshot.Complete = slices.Collect(maps.Keys(snapshot.Worlds))
+	}
+	var problems []string
+	for _, g := range coverage.Gaps(&snapshot.Snapshot) {
+		if !g.Kind.Intended() && len(problems) < most {
+			problems = append(problems, g.Problem())
+		}
+	}
+	return strings.Join(problems, "; ")
 }
 
 // ExplainPod returns the step of `overlayctl explain`, or nil.

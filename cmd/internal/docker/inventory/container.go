@@ -25,6 +25,7 @@ type Container struct {
 	Networks []Attachment
 	Labels   map[string]string // with those of its image
 	Image    string            // ID
+	Ports    []string          // the published ones, as in 5432/tcp; sorted
 
 	stopSignal string
 	links      []string // aliases by --link
@@ -33,13 +34,13 @@ type Container struct {
 // Attachment is a container's endpoint on one Docker network.
 type Attachment struct {
 	NetworkID string
+	Network   string     // its name, in lower case
 	IP        netip.Addr // its first address
 	Aliases   []string   // sorted; none for a task, because the Swarm resolves its names
 	Services  []string   // the aliases that replicas may share; sorted
 	Unusable  []string   // names that DNS cannot carry, or beyond MostNames
 
-	network string
-	local   []string // all names under which Docker's DNS server has it
+	local []string // all names under which Docker's DNS server has it
 }
 
 // details is what `docker inspect` shows.
@@ -55,6 +56,7 @@ type details struct {
 	}
 	NetworkSettings struct {
 		SandboxKey string
+		Ports      map[string][]struct{} // the host's bindings of each port
 		Networks   map[string]struct {
 			NetworkID, IPAddress, GlobalIPv6Address string
 			Aliases, DNSNames, Links                []string
@@ -69,8 +71,14 @@ func (d *details) container(o origin) *Container {
 		Task: o.task, Service: o.service, Labels: d.Config.Labels, Image: d.Image,
 		Unready: d.State.Paused || health == "starting" || health == "unhealthy",
 	}
+	for port, bindings := range d.NetworkSettings.Ports {
+		if len(bindings) > 0 {
+			c.Ports = append(c.Ports, port)
+		}
+	}
+	slices.Sort(c.Ports)
 	for network, n := range d.NetworkSettings.Networks {
-		at := Attachment{NetworkID: n.NetworkID, network: strings.ToLower(network)}
+		at := Attachment{NetworkID: n.NetworkID, Network: strings.ToLower(network)}
 		at.IP, _ = netip.ParseAddr(cmp.Or(n.IPAddress, n.GlobalIPv6Address)) // the network "none" has no address
 		for _, l := range n.Links {
 			c.links = append(c.links, strings.ToLower(l[strings.LastIndexByte(l, ':')+1:]))

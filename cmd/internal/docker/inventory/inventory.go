@@ -215,13 +215,13 @@ func (v *Inventory) Resolves(sandbox, name string) (resolves, listed bool) {
 		for _, at := range c.Networks {
 			shared[at.NetworkID] = true
 			// A Swarm has names on other engines, which a worker cannot list.
-			swarm := (c.Task != "" || v.swarm[at.NetworkID]) && !strings.Contains(strings.TrimSuffix(name, "."+at.network), ".")
+			swarm := (c.Task != "" || v.swarm[at.NetworkID]) && !strings.Contains(strings.TrimSuffix(name, "."+at.Network), ".")
 			resolves = resolves || swarm || slices.Contains(c.links, name)
 		}
 	}
 	for _, c := range v.running {
 		for _, at := range c.Networks {
-			resolves = resolves || shared[at.NetworkID] && (slices.Contains(at.local, name) || slices.Contains(at.local, strings.TrimSuffix(name, "."+at.network)))
+			resolves = resolves || shared[at.NetworkID] && (slices.Contains(at.local, name) || slices.Contains(at.local, strings.TrimSuffix(name, "."+at.Network)))
 		}
 	}
 	return resolves, len(shared) > 0

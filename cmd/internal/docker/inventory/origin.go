@@ -40,11 +40,16 @@ func readOrigin(ctx context.Context, engine dockerapi.Client, d *details) (origi
 	if err != nil {
 		return origin{}, err
 	}
-	inherited := func(key string) bool { return labels[key] == image[key] }
-	if inherited(labelCompose) && inherited(labelConfig) && inherited(labelImage) {
+	if labels[labelCompose] == image[labelCompose] && !ByCompose(labels, image) {
 		return origin{}, nil
 	}
 	return origin{compose: labels[labelCompose]}, nil
+}
+
+// ByCompose reports whether the labels of a container and its image show that Compose has created the container. Its labels
+// com.docker.compose.* are then its own, also if `docker compose build` has put them into the image.
+func ByCompose(labels, image map[string]string) bool {
+	return labels[labelConfig] != image[labelConfig] || labels[labelImage] != image[labelImage]
 }
 
 func imageLabels(ctx context.Context, engine dockerapi.Client, id string) (map[string]string, error) {

@@ -21,6 +21,7 @@ type container struct {
 	// These are known only if it is local.
 	mode    string // the name or ID of the network on which it was created; Docker cannot change it
 	project string // of Compose; "" = none
+	labels  map[string]string
 }
 
 func (c *container) on(network string) bool { _, is := c.networks[network]; return is }

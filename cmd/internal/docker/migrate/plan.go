@@ -113,6 +113,7 @@ func plan(s *snapshot, o Options) *Plan {
 	p.summarize()
 	p.findRefusals()
 	p.findWarnings()
+	p.warnOfPolicies()
 	p.out.Stacks = p.stackChanges()
 	return &p.out
 }

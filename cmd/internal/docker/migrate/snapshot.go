@@ -84,6 +84,9 @@ type cluster struct {
 	nodes    []*overlaydv1.Node
 	networks []*overlaydv1.ClusterNetwork
 	members  map[string]string // IDs of nodes by the IDs of Swarm nodes; empty unless the cluster follows the Swarm
+
+	policies        []*overlaydv1.Policy
+	policiesUnknown bool
 }
 
 // memberOf returns the cluster's node on a Swarm node, or nil.
@@ -179,6 +182,7 @@ func (m *Migration) readContainers(ctx context.Context, s *snapshot, attachments
 			}
 			c.name, c.networks = strings.TrimPrefix(details.Name, "/"), details.NetworkSettings.Networks
 			c.mode, c.project = details.HostConfig.NetworkMode, details.Config.Labels[composeProjectLabel]
+			c.labels = details.Config.Labels
 		}
 		s.containers = append(s.containers, c)
 	}
@@ -197,9 +201,11 @@ func (m *Migration) readCluster(ctx context.Context, configs []config) (c cluste
 	if kind, _ := api.Info(err); kind == overlaydv1.ErrorInfo_KIND_NOT_MEMBER {
 		return cluster{err: errors.New("this host is in no overlayd cluster: run `overlayctl docker setup`")}
 	} else if err != nil {
-		return cluster{err: errors.New(api.Message(err))}
+		return cluster{err: errors.New(api.Message(err)), policiesUnknown: true}
 	}
 	c.nodes, c.networks = nodes.Nodes, networks.Networks
+	policies, err := m.Cluster.ListPolicies(ctx, &overlaydv1.ListPoliciesRequest{})
+	c.policies, c.policiesUnknown = policies.GetPolicies(), err != nil
 	for _, x := range configs {
 		if members := swarm.Members(status.Status.GetClusterId(), x.Spec.Name, x.Spec.Labels); members != nil {
 			c.members = members

@@ -23,8 +23,8 @@ func planNames(s *snapshot, c *changes) {
 		}
 	}
 	for _, r := range s.host.endpoints {
-		e, x := r.stored, bySandbox[r.NetNS]
-		if !r.Handover || e == nil {
+		e, x := r.stored, bySandbox[r.sandbox]
+		if !r.ofDocker() || e == nil {
 			continue
 		}
 		var at inventory.Attachment
@@ -34,7 +34,7 @@ func planNames(s *snapshot, c *changes) {
 				continue
 			}
 			want = describe(&x, at.Services, e.Container)
-		} else if !s.host.listed {
+		} else if !s.host.listed || !r.Handover {
 			continue
 		} else if want != nil {
 			want.Unready = true // it has ended, perhaps in a power cut

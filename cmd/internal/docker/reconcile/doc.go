@@ -11,6 +11,7 @@
 //	  identity.go    what network policy needs to know of them
 //	  networks.go    networks, in both directions
 //	  fixed.go       fixed addresses of stopped containers
+//	coverage.go    describes the containers for package coverage
 //	apply.go       writes the changes
 //
 // Run starts a goroutine for each scope, one for the engine's events, and one for package inventory. Packages service and driver

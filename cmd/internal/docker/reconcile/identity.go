@@ -15,17 +15,15 @@ import (
 // stackLabel has the stack of a task. Its service is called STACK_NAME, and has NAME as an alias.
 const stackLabel = "com.docker.stack.namespace"
 
+// composeLabels are those that Compose gives both to each container and to the images that it builds.
+var composeLabels = []string{"com.docker.compose.project", "com.docker.compose.service", "com.docker.compose.version"}
+
 // policyRules is the cluster version from which all nodes enforce network policy.
 const policyRules = 5
 
 // matters reports whether network policy needs to know a container. Others cost no request and no write.
 func (h *hostState) matters(r localEndpoint, x *inventory.Container) bool {
-	for key := range x.Labels {
-		if strings.HasPrefix(key, policyfile.LabelPrefix) {
-			return true
-		}
-	}
-	return h.policed[r.Network]
+	return h.policed[r.Network] || r.Identity.Lost || hasPolicyLabel(x)
 }
 
 // neededImages returns the IDs of the images whose labels planIdentity needs.
@@ -37,7 +35,7 @@ func neededImages(h *hostState) (ids []string) {
 		}
 	}
 	for _, r := range h.endpoints {
-		if x := bySandbox[r.NetNS]; x != nil && r.Handover && len(x.Labels) > 0 && h.matters(r, x) {
+		if x := bySandbox[r.sandbox]; x != nil && r.ofDocker() && len(x.Labels) > 0 && h.matters(r, x) {
 			ids = append(ids, x.Image)
 		}
 	}
@@ -54,7 +52,15 @@ func planIdentity(h *hostState, r localEndpoint, x *inventory.Container, at *inv
 	if !read && len(x.Labels) > 0 {
 		return false
 	}
-	if want := identityOf(x, at, image); !reflect.DeepEqual(want, r.Identity) {
+	want := identityOf(x, at, image)
+	if want.Problem == "" && want.Policy != "" && want.Policy != r.Identity.Policy { // one that is in force stays, and doctor names it
+		var err error
+		want.Policy, err = policyfile.RefuseDoubtful(want.Policy)
+		if err != nil {
+			want.Problem = fmt.Sprintf("container %s: %v", x.Name, err)
+		}
+	}
+	if !reflect.DeepEqual(want, r.Identity) {
 		if c.identities == nil {
 			c.identities = map[string]endpoint.Identity{}
 		}
@@ -63,9 +69,19 @@ func planIdentity(h *hostState, r localEndpoint, x *inventory.Container, at *inv
 	return true
 }
 
+// inherits reports whether a container may have a label only because its image has it.
+func inherits(x *inventory.Container, image map[string]string, key string) bool {
+	value, inImage := image[key]
+	if !inImage || value != x.Labels[key] {
+		return false
+	}
+	setByCompose := slices.Contains(composeLabels, key) && inventory.ByCompose(x.Labels, image)
+	return !setByCompose
+}
+
 // identityOf leaves out the labels that the image has with the same value, and those that no policy can name.
 func identityOf(x *inventory.Container, at *inventory.Attachment, image map[string]string) endpoint.Identity {
-	inherited := func(key string) bool { value, has := image[key]; return has && value == x.Labels[key] }
+	inherited := func(key string) bool { return inherits(x, image, key) }
 	out := endpoint.Identity{Described: true, Names: append(slices.Clone(at.Aliases), strings.ToLower(x.Name))}
 	if x.Task != "" {
 		out.Names = append(out.Names, x.Service)

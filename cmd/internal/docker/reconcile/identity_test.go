@@ -12,19 +12,23 @@ import (
 
 func TestIdentity(t *testing.T) {
 	type labels = map[string]string
+	const service = "com.docker.compose.service"
 	own := labels{policyfile.IngressLabel: "api"}
 	for name, c := range map[string]struct {
 		container, image labels
 		policed, unread  bool
 		want             string // "" = no change; "closed" = its names must not be reported
 	}{
-		"no policy anywhere":   {container: labels{"tier": "db"}, unread: true},
-		"labels":               {labels{"tier": "db", "a": "image", "b": "own", "rule": "Host(`x`)"}, labels{"a": "image", "b": "image"}, true, false, "map[b:own tier:db]  }"},
-		"the name in a stack":  {labels{stackLabel: "Shop"}, nil, true, false, "[shop_db.1 shop_db db]"},
-		"a policy of its own":  {container: own, want: `"from":["api"]`},
-		"the image's policy":   {container: own, image: own, want: `"ingress":[]} container Shop_db.1: the label`},
-		"the image is unread":  {container: own, unread: true, want: "closed"},
-		"nothing to ask about": {policed: true, unread: true, want: "{true [shop_db.1 shop_db]"},
+		"no policy anywhere":          {container: labels{"tier": "db"}, unread: true},
+		"labels":                      {labels{"tier": "db", "a": "image", "b": "own", "rule": "Host(`x`)"}, labels{"a": "image", "b": "image"}, true, false, "map[b:own tier:db]   false}"},
+		"an image that Compose built": {labels{service: "db", "com.docker.compose.config-hash": "1"}, labels{service: "db"}, true, false, service + ":db"},
+		"that image, without Compose": {labels{service: "db"}, labels{service: "db"}, true, false, "map[]"},
+		"a second exception":          {container: labels{policyfile.IngressLabel: "10.0.0.0/8 except 10.1.0.0/16, 10.2.0.0/16"}, want: `"ingress":[]} container`},
+		"the name in a stack":         {labels{stackLabel: "Shop"}, nil, true, false, "[shop_db.1 shop_db db]"},
+		"a policy of its own":         {container: own, want: `"from":["api"]`},
+		"the image's policy":          {container: own, image: own, want: `"ingress":[]} container Shop_db.1: the label`},
+		"the image is unread":         {container: own, unread: true, want: "closed"},
+		"nothing to ask about":        {policed: true, unread: true, want: "{true [shop_db.1 shop_db]"},
 	} {
 		h := &hostState{policed: map[string]bool{"n": c.policed}, images: map[string]labels{"i": c.image}}
 		if c.unread {

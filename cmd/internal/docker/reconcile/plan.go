@@ -46,7 +46,12 @@ type hostState struct {
 type localEndpoint struct {
 	*endpoint.Record
 	stored *statev1.Endpoint // nil while the cluster lacks it
+	// sandbox is Docker's path of its network namespace. A record that was rebuilt from the interface may have another.
+	sandbox string
 }
+
+// ofDocker reports whether the engine may have created the endpoint. A rebuilt record does not know that.
+func (r localEndpoint) ofDocker() bool { return r.Handover || r.Identity.Lost || r.Identity.Described }
 
 // meshState is this host's part of the ingress network.
 type meshState struct {

@@ -195,7 +195,7 @@ func TestContainers(t *testing.T) {
 				if e.Container.Name = x.Name; i == meshWeb {
 					r.Interface = balancer.IngressInterface
 				}
-				s.host.endpoints = append(s.host.endpoints, localEndpoint{r, e})
+				s.host.endpoints = append(s.host.endpoints, localEndpoint{r, e, r.NetNS})
 			}
 			s.swarm, s.mesh = nil, &meshState{s.host, s.networks[1], map[string]bool{"web": true}, []*statev1.Endpoint{{Id: "gateway", Host: true}}, false}
 			c.edit(s)

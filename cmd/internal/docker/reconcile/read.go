@@ -1,15 +1,19 @@
 package reconcile
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/overlayd/overlayd/cmd/internal/agent/endpoint"
 	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
+	"github.com/overlayd/overlayd/cmd/internal/docker/inventory"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
+	"github.com/overlayd/overlayd/vtep/link"
 )
 
 // errNoEngine ends a pass without a change and without a finding, because a stopped engine is not a fault.
@@ -20,12 +24,29 @@ func (r *Reconciler) hostState() *hostState {
 	h := new(hostState)
 	running, listed := r.Inventory.Containers() // first, so that the table has the endpoints of each
 	h.running, h.listed = running, !listed.IsZero()
+	sandboxes := sync.OnceValue(func() map[link.Identity]string { return r.identify(running) })
 	for _, record := range r.Agent.Table.All() {
-		if !record.Vacated() {
-			h.endpoints = append(h.endpoints, localEndpoint{record, r.Agent.Provisional.Endpoint(record.ID)})
+		if record.Vacated() {
+			continue
 		}
+		e := localEndpoint{Record: record, stored: r.Agent.Provisional.Endpoint(record.ID), sandbox: record.NetNS}
+		if e.ofDocker() && !e.Handover {
+			e.sandbox = cmp.Or(sandboxes()[record.Namespace], record.NetNS)
+		}
+		h.endpoints = append(h.endpoints, e)
 	}
 	return h
+}
+
+// identify returns the paths of the containers' network namespaces.
+func (r *Reconciler) identify(running []inventory.Container) map[link.Identity]string {
+	paths := map[link.Identity]string{}
+	for _, x := range running {
+		if id, err := r.Agent.Table.Host.Identify(x.Sandbox); err == nil { // otherwise it has ended, or has none
+			paths[id] = x.Sandbox
+		}
+	}
+	return paths
 }
 
 func (r *Reconciler) readHost(ctx context.Context, p *pass) (err error) {
@@ -56,6 +77,7 @@ func (r *Reconciler) readEngine(ctx context.Context, p *pass) error {
 	if err != nil {
 		return errNoEngine
 	}
+	r.sharedGateway.Store(sharesGateway(there))
 	p.engine = &engineState{networks: there, plugin: r.Engine.HasPlugin(ctx, dockerapi.NetDriver), port: int(r.ExclusivePort())}
 	p.engine.egress = slices.ContainsFunc(r.Agent.Table.All(), func(x *endpoint.Record) bool { return x.Handover && r.Cluster.Tables().Network(x.Network).GetWayOut() })
 	return nil

@@ -71,6 +71,8 @@ type Reconciler struct {
 	role      atomic.Pointer[dockerapi.Swarm]
 	roleStale atomic.Bool
 	roleRead  time.Time // only the Swarm's scope uses it
+
+	sharedGateway atomic.Bool // see sharesGateway
 }
 
 // scope is a part of the snapshot that has passes of its own, because each part waits for something else: the mesh for new

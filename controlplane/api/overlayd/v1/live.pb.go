@@ -239,6 +239,9 @@ type Flow struct {
 	Rate          float64                `protobuf:"fixed64,6,opt,name=rate,proto3" json:"rate,omitempty"`                             // IP bytes per second over the last 4 s
 	Drops         uint32                 `protobuf:"varint,7,opt,name=drops,proto3" json:"drops,omitempty"`                            // packets that this node has dropped since it began to sample
 	DropReason    string                 `protobuf:"bytes,8,opt,name=drop_reason,json=dropReason,proto3" json:"drop_reason,omitempty"` // reason for the last drop
+	Denied        uint64                 `protobuf:"varint,9,opt,name=denied,proto3" json:"denied,omitempty"`                          // packets that network policy has denied, as in ListDenials
+	Policies      []string               `protobuf:"bytes,10,rep,name=policies,proto3" json:"policies,omitempty"`                      // that deny them
+	Audit         bool                   `protobuf:"varint,11,opt,name=audit,proto3" json:"audit,omitempty"`                           // those policies only audit, so the packets have passed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -327,6 +330,27 @@ func (x *Flow) GetDropReason() string {
 		return x.DropReason
 	}
 	return ""
+}
+
+func (x *Flow) GetDenied() uint64 {
+	if x != nil {
+		return x.Denied
+	}
+	return 0
+}
+
+func (x *Flow) GetPolicies() []string {
+	if x != nil {
+		return x.Policies
+	}
+	return nil
+}
+
+func (x *Flow) GetAudit() bool {
+	if x != nil {
+		return x.Audit
+	}
+	return false
 }
 
 // NetworkFigures holds a node's traffic and drop counters for one network.
@@ -853,7 +877,7 @@ const file_overlayd_v1_live_proto_rawDesc = "" +
 	"\x05flows\x18\x06 \x03(\v2\x11.overlayd.v1.FlowR\x05flows\x1a@\n" +
 	"\x12DropsByReasonEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xc5\x01\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x8f\x02\n" +
 	"\x04Flow\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x16\n" +
 	"\x06client\x18\x02 \x01(\tR\x06client\x12\x16\n" +
@@ -863,7 +887,11 @@ const file_overlayd_v1_live_proto_rawDesc = "" +
 	"\x04rate\x18\x06 \x01(\x01R\x04rate\x12\x14\n" +
 	"\x05drops\x18\a \x01(\rR\x05drops\x12\x1f\n" +
 	"\vdrop_reason\x18\b \x01(\tR\n" +
-	"dropReason\"\x9a\x02\n" +
+	"dropReason\x12\x16\n" +
+	"\x06denied\x18\t \x01(\x04R\x06denied\x12\x1a\n" +
+	"\bpolicies\x18\n" +
+	" \x03(\tR\bpolicies\x12\x14\n" +
+	"\x05audit\x18\v \x01(\bR\x05audit\"\x9a\x02\n" +
 	"\x0eNetworkFigures\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03vni\x18\x02 \x01(\rR\x03vni\x12\x10\n" +

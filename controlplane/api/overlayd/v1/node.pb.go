@@ -2344,7 +2344,8 @@ func (x *Probes) GetSendErrors() uint64 {
 
 type ListDropsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Network       string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"` // empty = every network, plus datagrams that match no network
+	Network       string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`  // empty = every network, plus datagrams that match no network
+	Cluster       bool                   `protobuf:"varint,2,opt,name=cluster,proto3" json:"cluster,omitempty"` // ask all nodes; the answer then has no samples
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2386,9 +2387,18 @@ func (x *ListDropsRequest) GetNetwork() string {
 	return ""
 }
 
+func (x *ListDropsRequest) GetCluster() bool {
+	if x != nil {
+		return x.Cluster
+	}
+	return false
+}
+
 type ListDropsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Drops         []*Drop                `protobuf:"bytes,1,rep,name=drops,proto3" json:"drops,omitempty"`
+	Nodes         []string               `protobuf:"bytes,2,rep,name=nodes,proto3" json:"nodes,omitempty"` // with cluster: the names of those that have answered
+	Missing       []*MissingNode         `protobuf:"bytes,3,rep,name=missing,proto3" json:"missing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2430,6 +2440,20 @@ func (x *ListDropsResponse) GetDrops() []*Drop {
 	return nil
 }
 
+func (x *ListDropsResponse) GetNodes() []string {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+func (x *ListDropsResponse) GetMissing() []*MissingNode {
+	if x != nil {
+		return x.Missing
+	}
+	return nil
+}
+
 // Drop is the count for one drop reason in one network.
 type Drop struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2439,6 +2463,7 @@ type Drop struct {
 	Count         uint64                 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`                            // frames
 	LastTime      *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=last_time,json=lastTime,proto3" json:"last_time,omitempty"`       // time of the last drop; absent if unknown
 	LastSample    *DropSample            `protobuf:"bytes,6,opt,name=last_sample,json=lastSample,proto3" json:"last_sample,omitempty"` // absent if no sample is still buffered
+	Node          string                 `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"`                               // with cluster: the name of the node
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2513,6 +2538,13 @@ func (x *Drop) GetLastSample() *DropSample {
 		return x.LastSample
 	}
 	return nil
+}
+
+func (x *Drop) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
 }
 
 // DropSample holds the first bytes of one dropped frame or datagram.
@@ -2732,7 +2764,7 @@ var File_overlayd_v1_node_proto protoreflect.FileDescriptor
 
 const file_overlayd_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x16overlayd/v1/node.proto\x12\voverlayd.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x13\n" +
+	"\x16overlayd/v1/node.proto\x12\voverlayd.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18overlayd/v1/events.proto\"\x13\n" +
 	"\x11GetVersionRequest\"D\n" +
 	"\x12GetVersionResponse\x12.\n" +
 	"\aversion\x18\x01 \x01(\v2\x14.overlayd.v1.VersionR\aversion\"^\n" +
@@ -2961,11 +2993,14 @@ const file_overlayd_v1_node_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1aG\n" +
 	"\x19HintsIgnoredByReasonEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\",\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"F\n" +
 	"\x10ListDropsRequest\x12\x18\n" +
-	"\anetwork\x18\x01 \x01(\tR\anetwork\"<\n" +
+	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x18\n" +
+	"\acluster\x18\x02 \x01(\bR\acluster\"\x86\x01\n" +
 	"\x11ListDropsResponse\x12'\n" +
-	"\x05drops\x18\x01 \x03(\v2\x11.overlayd.v1.DropR\x05drops\"\xd5\x01\n" +
+	"\x05drops\x18\x01 \x03(\v2\x11.overlayd.v1.DropR\x05drops\x12\x14\n" +
+	"\x05nodes\x18\x02 \x03(\tR\x05nodes\x122\n" +
+	"\amissing\x18\x03 \x03(\v2\x18.overlayd.v1.MissingNodeR\amissing\"\xe9\x01\n" +
 	"\x04Drop\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x12\n" +
@@ -2973,7 +3008,8 @@ const file_overlayd_v1_node_proto_rawDesc = "" +
 	"\x05count\x18\x04 \x01(\x04R\x05count\x127\n" +
 	"\tlast_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\blastTime\x128\n" +
 	"\vlast_sample\x18\x06 \x01(\v2\x17.overlayd.v1.DropSampleR\n" +
-	"lastSample\"\xee\x01\n" +
+	"lastSample\x12\x12\n" +
+	"\x04node\x18\a \x01(\tR\x04node\"\xee\x01\n" +
 	"\n" +
 	"DropSample\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12.\n" +
@@ -3058,6 +3094,7 @@ var file_overlayd_v1_node_proto_goTypes = []any{
 	nil,                           // 38: overlayd.v1.Probes.HintsIgnoredByReasonEntry
 	(*timestamppb.Timestamp)(nil), // 39: google.protobuf.Timestamp
 	(*durationpb.Duration)(nil),   // 40: google.protobuf.Duration
+	(*MissingNode)(nil),           // 41: overlayd.v1.MissingNode
 }
 var file_overlayd_v1_node_proto_depIdxs = []int32{
 	2,  // 0: overlayd.v1.GetVersionResponse.version:type_name -> overlayd.v1.Version
@@ -3097,31 +3134,32 @@ var file_overlayd_v1_node_proto_depIdxs = []int32{
 	37, // 34: overlayd.v1.Probes.ignored_by_reason:type_name -> overlayd.v1.Probes.IgnoredByReasonEntry
 	38, // 35: overlayd.v1.Probes.hints_ignored_by_reason:type_name -> overlayd.v1.Probes.HintsIgnoredByReasonEntry
 	31, // 36: overlayd.v1.ListDropsResponse.drops:type_name -> overlayd.v1.Drop
-	39, // 37: overlayd.v1.Drop.last_time:type_name -> google.protobuf.Timestamp
-	32, // 38: overlayd.v1.Drop.last_sample:type_name -> overlayd.v1.DropSample
-	39, // 39: overlayd.v1.DropSample.time:type_name -> google.protobuf.Timestamp
-	32, // 40: overlayd.v1.WatchDropsResponse.samples:type_name -> overlayd.v1.DropSample
-	0,  // 41: overlayd.v1.NodeService.GetVersion:input_type -> overlayd.v1.GetVersionRequest
-	3,  // 42: overlayd.v1.NodeService.GetStatus:input_type -> overlayd.v1.GetStatusRequest
-	11, // 43: overlayd.v1.NodeService.ListNetworks:input_type -> overlayd.v1.ListNetworksRequest
-	16, // 44: overlayd.v1.NodeService.ListFDB:input_type -> overlayd.v1.ListFDBRequest
-	19, // 45: overlayd.v1.NodeService.ListPeers:input_type -> overlayd.v1.ListPeersRequest
-	24, // 46: overlayd.v1.NodeService.ListPaths:input_type -> overlayd.v1.ListPathsRequest
-	29, // 47: overlayd.v1.NodeService.ListDrops:input_type -> overlayd.v1.ListDropsRequest
-	33, // 48: overlayd.v1.NodeService.WatchDrops:input_type -> overlayd.v1.WatchDropsRequest
-	1,  // 49: overlayd.v1.NodeService.GetVersion:output_type -> overlayd.v1.GetVersionResponse
-	4,  // 50: overlayd.v1.NodeService.GetStatus:output_type -> overlayd.v1.GetStatusResponse
-	12, // 51: overlayd.v1.NodeService.ListNetworks:output_type -> overlayd.v1.ListNetworksResponse
-	17, // 52: overlayd.v1.NodeService.ListFDB:output_type -> overlayd.v1.ListFDBResponse
-	20, // 53: overlayd.v1.NodeService.ListPeers:output_type -> overlayd.v1.ListPeersResponse
-	25, // 54: overlayd.v1.NodeService.ListPaths:output_type -> overlayd.v1.ListPathsResponse
-	30, // 55: overlayd.v1.NodeService.ListDrops:output_type -> overlayd.v1.ListDropsResponse
-	34, // 56: overlayd.v1.NodeService.WatchDrops:output_type -> overlayd.v1.WatchDropsResponse
-	49, // [49:57] is the sub-list for method output_type
-	41, // [41:49] is the sub-list for method input_type
-	41, // [41:41] is the sub-list for extension type_name
-	41, // [41:41] is the sub-list for extension extendee
-	0,  // [0:41] is the sub-list for field type_name
+	41, // 37: overlayd.v1.ListDropsResponse.missing:type_name -> overlayd.v1.MissingNode
+	39, // 38: overlayd.v1.Drop.last_time:type_name -> google.protobuf.Timestamp
+	32, // 39: overlayd.v1.Drop.last_sample:type_name -> overlayd.v1.DropSample
+	39, // 40: overlayd.v1.DropSample.time:type_name -> google.protobuf.Timestamp
+	32, // 41: overlayd.v1.WatchDropsResponse.samples:type_name -> overlayd.v1.DropSample
+	0,  // 42: overlayd.v1.NodeService.GetVersion:input_type -> overlayd.v1.GetVersionRequest
+	3,  // 43: overlayd.v1.NodeService.GetStatus:input_type -> overlayd.v1.GetStatusRequest
+	11, // 44: overlayd.v1.NodeService.ListNetworks:input_type -> overlayd.v1.ListNetworksRequest
+	16, // 45: overlayd.v1.NodeService.ListFDB:input_type -> overlayd.v1.ListFDBRequest
+	19, // 46: overlayd.v1.NodeService.ListPeers:input_type -> overlayd.v1.ListPeersRequest
+	24, // 47: overlayd.v1.NodeService.ListPaths:input_type -> overlayd.v1.ListPathsRequest
+	29, // 48: overlayd.v1.NodeService.ListDrops:input_type -> overlayd.v1.ListDropsRequest
+	33, // 49: overlayd.v1.NodeService.WatchDrops:input_type -> overlayd.v1.WatchDropsRequest
+	1,  // 50: overlayd.v1.NodeService.GetVersion:output_type -> overlayd.v1.GetVersionResponse
+	4,  // 51: overlayd.v1.NodeService.GetStatus:output_type -> overlayd.v1.GetStatusResponse
+	12, // 52: overlayd.v1.NodeService.ListNetworks:output_type -> overlayd.v1.ListNetworksResponse
+	17, // 53: overlayd.v1.NodeService.ListFDB:output_type -> overlayd.v1.ListFDBResponse
+	20, // 54: overlayd.v1.NodeService.ListPeers:output_type -> overlayd.v1.ListPeersResponse
+	25, // 55: overlayd.v1.NodeService.ListPaths:output_type -> overlayd.v1.ListPathsResponse
+	30, // 56: overlayd.v1.NodeService.ListDrops:output_type -> overlayd.v1.ListDropsResponse
+	34, // 57: overlayd.v1.NodeService.WatchDrops:output_type -> overlayd.v1.WatchDropsResponse
+	50, // [50:58] is the sub-list for method output_type
+	42, // [42:50] is the sub-list for method input_type
+	42, // [42:42] is the sub-list for extension type_name
+	42, // [42:42] is the sub-list for extension extendee
+	0,  // [0:42] is the sub-list for field type_name
 }
 
 func init() { file_overlayd_v1_node_proto_init() }
@@ -3129,6 +3167,7 @@ func file_overlayd_v1_node_proto_init() {
 	if File_overlayd_v1_node_proto != nil {
 		return
 	}
+	file_overlayd_v1_events_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -131,6 +131,8 @@ type PolicyChange struct {
 	Network       string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Action        string                 `protobuf:"bytes,3,opt,name=action,proto3" json:"action,omitempty"` // "created", "replaced" or "unchanged"
+	Select        *SelectorMatch         `protobuf:"bytes,4,opt,name=select,proto3" json:"select,omitempty"` // absent if the network does not exist
+	Peers         []*SelectorMatch       `protobuf:"bytes,5,rep,name=peers,proto3" json:"peers,omitempty"`   // those that are names or labels
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -186,6 +188,81 @@ func (x *PolicyChange) GetAction() string {
 	return ""
 }
 
+func (x *PolicyChange) GetSelect() *SelectorMatch {
+	if x != nil {
+		return x.Select
+	}
+	return nil
+}
+
+func (x *PolicyChange) GetPeers() []*SelectorMatch {
+	if x != nil {
+		return x.Peers
+	}
+	return nil
+}
+
+// SelectorMatch has the containers that a selector matches now.
+type SelectorMatch struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Selector      string                 `protobuf:"bytes,1,opt,name=selector,proto3" json:"selector,omitempty"`
+	Count         uint32                 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	Containers    []string               `protobuf:"bytes,3,rep,name=containers,proto3" json:"containers,omitempty"` // up to five names
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SelectorMatch) Reset() {
+	*x = SelectorMatch{}
+	mi := &file_overlayd_v1_policy_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SelectorMatch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SelectorMatch) ProtoMessage() {}
+
+func (x *SelectorMatch) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_v1_policy_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SelectorMatch.ProtoReflect.Descriptor instead.
+func (*SelectorMatch) Descriptor() ([]byte, []int) {
+	return file_overlayd_v1_policy_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *SelectorMatch) GetSelector() string {
+	if x != nil {
+		return x.Selector
+	}
+	return ""
+}
+
+func (x *SelectorMatch) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *SelectorMatch) GetContainers() []string {
+	if x != nil {
+		return x.Containers
+	}
+	return nil
+}
+
 type RemovePoliciesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Network       string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"` // name; the network need not exist
@@ -196,7 +273,7 @@ type RemovePoliciesRequest struct {
 
 func (x *RemovePoliciesRequest) Reset() {
 	*x = RemovePoliciesRequest{}
-	mi := &file_overlayd_v1_policy_proto_msgTypes[3]
+	mi := &file_overlayd_v1_policy_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -208,7 +285,7 @@ func (x *RemovePoliciesRequest) String() string {
 func (*RemovePoliciesRequest) ProtoMessage() {}
 
 func (x *RemovePoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_policy_proto_msgTypes[3]
+	mi := &file_overlayd_v1_policy_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -221,7 +298,7 @@ func (x *RemovePoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovePoliciesRequest.ProtoReflect.Descriptor instead.
 func (*RemovePoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_policy_proto_rawDescGZIP(), []int{3}
+	return file_overlayd_v1_policy_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *RemovePoliciesRequest) GetNetwork() string {
@@ -246,7 +323,7 @@ type RemovePoliciesResponse struct {
 
 func (x *RemovePoliciesResponse) Reset() {
 	*x = RemovePoliciesResponse{}
-	mi := &file_overlayd_v1_policy_proto_msgTypes[4]
+	mi := &file_overlayd_v1_policy_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -258,7 +335,7 @@ func (x *RemovePoliciesResponse) String() string {
 func (*RemovePoliciesResponse) ProtoMessage() {}
 
 func (x *RemovePoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_policy_proto_msgTypes[4]
+	mi := &file_overlayd_v1_policy_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -271,19 +348,20 @@ func (x *RemovePoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovePoliciesResponse.ProtoReflect.Descriptor instead.
 func (*RemovePoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_policy_proto_rawDescGZIP(), []int{4}
+	return file_overlayd_v1_policy_proto_rawDescGZIP(), []int{5}
 }
 
 type ListPoliciesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Network       string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"` // name, or a Kubernetes namespace; empty = all
+	Gaps          bool                   `protobuf:"varint,2,opt,name=gaps,proto3" json:"gaps,omitempty"`      // also ask all nodes for the ways around the policies
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListPoliciesRequest) Reset() {
 	*x = ListPoliciesRequest{}
-	mi := &file_overlayd_v1_policy_proto_msgTypes[5]
+	mi := &file_overlayd_v1_policy_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -295,7 +373,7 @@ func (x *ListPoliciesRequest) String() string {
 func (*ListPoliciesRequest) ProtoMessage() {}
 
 func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_policy_proto_msgTypes[5]
+	mi := &file_overlayd_v1_policy_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -308,7 +386,7 @@ func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ListPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_policy_proto_rawDescGZIP(), []int{5}
+	return file_overlayd_v1_policy_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListPoliciesRequest) GetNetwork() string {
@@ -318,16 +396,24 @@ func (x *ListPoliciesRequest) GetNetwork() string {
 	return ""
 }
 
+func (x *ListPoliciesRequest) GetGaps() bool {
+	if x != nil {
+		return x.Gaps
+	}
+	return false
+}
+
 type ListPoliciesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Policies      []*Policy              `protobuf:"bytes,1,rep,name=policies,proto3" json:"policies,omitempty"`
+	Gaps          []*PolicyGap           `protobuf:"bytes,2,rep,name=gaps,proto3" json:"gaps,omitempty"` // if requested; those that are not intended come first
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListPoliciesResponse) Reset() {
 	*x = ListPoliciesResponse{}
-	mi := &file_overlayd_v1_policy_proto_msgTypes[6]
+	mi := &file_overlayd_v1_policy_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -339,7 +425,7 @@ func (x *ListPoliciesResponse) String() string {
 func (*ListPoliciesResponse) ProtoMessage() {}
 
 func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_policy_proto_msgTypes[6]
+	mi := &file_overlayd_v1_policy_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -352,7 +438,7 @@ func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ListPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_policy_proto_rawDescGZIP(), []int{6}
+	return file_overlayd_v1_policy_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ListPoliciesResponse) GetPolicies() []*Policy {
@@ -360,6 +446,122 @@ func (x *ListPoliciesResponse) GetPolicies() []*Policy {
 		return x.Policies
 	}
 	return nil
+}
+
+func (x *ListPoliciesResponse) GetGaps() []*PolicyGap {
+	if x != nil {
+		return x.Gaps
+	}
+	return nil
+}
+
+// PolicyGap is a way around a policy. docs/policy.md lists the kinds.
+type PolicyGap struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`          // such as "other_network"
+	Intended      bool                   `protobuf:"varint,2,opt,name=intended,proto3" json:"intended,omitempty"` // a healthy setup may have it
+	Network       string                 `protobuf:"bytes,3,opt,name=network,proto3" json:"network,omitempty"`    // empty for a label of a container that has none of overlayd's networks
+	Policy        string                 `protobuf:"bytes,4,opt,name=policy,proto3" json:"policy,omitempty"`      // such as "policy db"
+	Detail        string                 `protobuf:"bytes,5,opt,name=detail,proto3" json:"detail,omitempty"`      // the other network, the ports or the selector
+	Containers    []string               `protobuf:"bytes,6,rep,name=containers,proto3" json:"containers,omitempty"`
+	Nodes         []string               `protobuf:"bytes,7,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	Problem       string                 `protobuf:"bytes,8,opt,name=problem,proto3" json:"problem,omitempty"`
+	Fix           string                 `protobuf:"bytes,9,opt,name=fix,proto3" json:"fix,omitempty"` // empty if problem includes it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PolicyGap) Reset() {
+	*x = PolicyGap{}
+	mi := &file_overlayd_v1_policy_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PolicyGap) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PolicyGap) ProtoMessage() {}
+
+func (x *PolicyGap) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_v1_policy_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PolicyGap.ProtoReflect.Descriptor instead.
+func (*PolicyGap) Descriptor() ([]byte, []int) {
+	return file_overlayd_v1_policy_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *PolicyGap) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *PolicyGap) GetIntended() bool {
+	if x != nil {
+		return x.Intended
+	}
+	return false
+}
+
+func (x *PolicyGap) GetNetwork() string {
+	if x != nil {
+		return x.Network
+	}
+	return ""
+}
+
+func (x *PolicyGap) GetPolicy() string {
+	if x != nil {
+		return x.Policy
+	}
+	return ""
+}
+
+func (x *PolicyGap) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
+func (x *PolicyGap) GetContainers() []string {
+	if x != nil {
+		return x.Containers
+	}
+	return nil
+}
+
+func (x *PolicyGap) GetNodes() []string {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+func (x *PolicyGap) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+func (x *PolicyGap) GetFix() string {
+	if x != nil {
+		return x.Fix
+	}
+	return ""
 }
 
 // Policy describes a network policy.
@@ -380,7 +582,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_overlayd_v1_policy_proto_msgTypes[7]
+	mi := &file_overlayd_v1_policy_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -392,7 +594,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_policy_proto_msgTypes[7]
+	mi := &file_overlayd_v1_policy_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -405,7 +607,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_policy_proto_rawDescGZIP(), []int{7}
+	return file_overlayd_v1_policy_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Policy) GetNetwork() string {
@@ -473,13 +675,14 @@ func (x *Policy) GetEgress() []string {
 
 type ListDenialsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cluster       bool                   `protobuf:"varint,1,opt,name=cluster,proto3" json:"cluster,omitempty"` // ask all nodes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListDenialsRequest) Reset() {
 	*x = ListDenialsRequest{}
-	mi := &file_overlayd_v1_policy_proto_msgTypes[8]
+	mi := &file_overlayd_v1_policy_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -491,7 +694,7 @@ func (x *ListDenialsRequest) String() string {
 func (*ListDenialsRequest) ProtoMessage() {}
 
 func (x *ListDenialsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_policy_proto_msgTypes[8]
+	mi := &file_overlayd_v1_policy_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -504,20 +707,30 @@ func (x *ListDenialsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDenialsRequest.ProtoReflect.Descriptor instead.
 func (*ListDenialsRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_policy_proto_rawDescGZIP(), []int{8}
+	return file_overlayd_v1_policy_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ListDenialsRequest) GetCluster() bool {
+	if x != nil {
+		return x.Cluster
+	}
+	return false
 }
 
 type ListDenialsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Denials       []*Denial              `protobuf:"bytes,1,rep,name=denials,proto3" json:"denials,omitempty"`        // most packets first
-	Incomplete    bool                   `protobuf:"varint,2,opt,name=incomplete,proto3" json:"incomplete,omitempty"` // the kernel's record is full
+	Incomplete    bool                   `protobuf:"varint,2,opt,name=incomplete,proto3" json:"incomplete,omitempty"` // the kernel's record is full, or a node has sent only its most frequent denials
+	Nodes         []string               `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`            // with cluster: the names of those that have answered
+	Missing       []*MissingNode         `protobuf:"bytes,4,rep,name=missing,proto3" json:"missing,omitempty"`
+	Withheld      bool                   `protobuf:"varint,5,opt,name=withheld,proto3" json:"withheld,omitempty"` // other nodes have left out encrypted networks, because this one is a worker
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListDenialsResponse) Reset() {
 	*x = ListDenialsResponse{}
-	mi := &file_overlayd_v1_policy_proto_msgTypes[9]
+	mi := &file_overlayd_v1_policy_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -529,7 +742,7 @@ func (x *ListDenialsResponse) String() string {
 func (*ListDenialsResponse) ProtoMessage() {}
 
 func (x *ListDenialsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_policy_proto_msgTypes[9]
+	mi := &file_overlayd_v1_policy_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -542,7 +755,7 @@ func (x *ListDenialsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDenialsResponse.ProtoReflect.Descriptor instead.
 func (*ListDenialsResponse) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_policy_proto_rawDescGZIP(), []int{9}
+	return file_overlayd_v1_policy_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListDenialsResponse) GetDenials() []*Denial {
@@ -555,6 +768,27 @@ func (x *ListDenialsResponse) GetDenials() []*Denial {
 func (x *ListDenialsResponse) GetIncomplete() bool {
 	if x != nil {
 		return x.Incomplete
+	}
+	return false
+}
+
+func (x *ListDenialsResponse) GetNodes() []string {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+func (x *ListDenialsResponse) GetMissing() []*MissingNode {
+	if x != nil {
+		return x.Missing
+	}
+	return nil
+}
+
+func (x *ListDenialsResponse) GetWithheld() bool {
+	if x != nil {
+		return x.Withheld
 	}
 	return false
 }
@@ -572,13 +806,14 @@ type Denial struct {
 	Port            string                 `protobuf:"bytes,8,opt,name=port,proto3" json:"port,omitempty"` // such as "5432/tcp" or "icmp"
 	Packets         uint64                 `protobuf:"varint,9,opt,name=packets,proto3" json:"packets,omitempty"`
 	Policies        []string               `protobuf:"bytes,10,rep,name=policies,proto3" json:"policies,omitempty"` // that isolate the container now
+	Node            string                 `protobuf:"bytes,11,opt,name=node,proto3" json:"node,omitempty"`         // with cluster: the name of the node that has denied them
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Denial) Reset() {
 	*x = Denial{}
-	mi := &file_overlayd_v1_policy_proto_msgTypes[10]
+	mi := &file_overlayd_v1_policy_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -590,7 +825,7 @@ func (x *Denial) String() string {
 func (*Denial) ProtoMessage() {}
 
 func (x *Denial) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_policy_proto_msgTypes[10]
+	mi := &file_overlayd_v1_policy_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -603,7 +838,7 @@ func (x *Denial) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Denial.ProtoReflect.Descriptor instead.
 func (*Denial) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_policy_proto_rawDescGZIP(), []int{10}
+	return file_overlayd_v1_policy_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Denial) GetNetwork() string {
@@ -676,6 +911,13 @@ func (x *Denial) GetPolicies() []string {
 	return nil
 }
 
+func (x *Denial) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
 type ReloadPodPoliciesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -684,7 +926,7 @@ type ReloadPodPoliciesRequest struct {
 
 func (x *ReloadPodPoliciesRequest) Reset() {
 	*x = ReloadPodPoliciesRequest{}
-	mi := &file_overlayd_v1_policy_proto_msgTypes[11]
+	mi := &file_overlayd_v1_policy_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -696,7 +938,7 @@ func (x *ReloadPodPoliciesRequest) String() string {
 func (*ReloadPodPoliciesRequest) ProtoMessage() {}
 
 func (x *ReloadPodPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_policy_proto_msgTypes[11]
+	mi := &file_overlayd_v1_policy_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -709,7 +951,7 @@ func (x *ReloadPodPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReloadPodPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ReloadPodPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_policy_proto_rawDescGZIP(), []int{11}
+	return file_overlayd_v1_policy_proto_rawDescGZIP(), []int{13}
 }
 
 type ReloadPodPoliciesResponse struct {
@@ -720,7 +962,7 @@ type ReloadPodPoliciesResponse struct {
 
 func (x *ReloadPodPoliciesResponse) Reset() {
 	*x = ReloadPodPoliciesResponse{}
-	mi := &file_overlayd_v1_policy_proto_msgTypes[12]
+	mi := &file_overlayd_v1_policy_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -732,7 +974,7 @@ func (x *ReloadPodPoliciesResponse) String() string {
 func (*ReloadPodPoliciesResponse) ProtoMessage() {}
 
 func (x *ReloadPodPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_policy_proto_msgTypes[12]
+	mi := &file_overlayd_v1_policy_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -745,32 +987,54 @@ func (x *ReloadPodPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReloadPodPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ReloadPodPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_policy_proto_rawDescGZIP(), []int{12}
+	return file_overlayd_v1_policy_proto_rawDescGZIP(), []int{14}
 }
 
 var File_overlayd_v1_policy_proto protoreflect.FileDescriptor
 
 const file_overlayd_v1_policy_proto_rawDesc = "" +
 	"\n" +
-	"\x18overlayd/v1/policy.proto\x12\voverlayd.v1\"C\n" +
+	"\x18overlayd/v1/policy.proto\x12\voverlayd.v1\x1a\x18overlayd/v1/events.proto\"C\n" +
 	"\x14ApplyPoliciesRequest\x12\x12\n" +
 	"\x04file\x18\x01 \x01(\fR\x04file\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\"h\n" +
 	"\x15ApplyPoliciesResponse\x123\n" +
 	"\achanges\x18\x01 \x03(\v2\x19.overlayd.v1.PolicyChangeR\achanges\x12\x1a\n" +
-	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"T\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\xba\x01\n" +
 	"\fPolicyChange\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
-	"\x06action\x18\x03 \x01(\tR\x06action\"G\n" +
+	"\x06action\x18\x03 \x01(\tR\x06action\x122\n" +
+	"\x06select\x18\x04 \x01(\v2\x1a.overlayd.v1.SelectorMatchR\x06select\x120\n" +
+	"\x05peers\x18\x05 \x03(\v2\x1a.overlayd.v1.SelectorMatchR\x05peers\"a\n" +
+	"\rSelectorMatch\x12\x1a\n" +
+	"\bselector\x18\x01 \x01(\tR\bselector\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\rR\x05count\x12\x1e\n" +
+	"\n" +
+	"containers\x18\x03 \x03(\tR\n" +
+	"containers\"G\n" +
 	"\x15RemovePoliciesRequest\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x14\n" +
 	"\x05names\x18\x02 \x03(\tR\x05names\"\x18\n" +
-	"\x16RemovePoliciesResponse\"/\n" +
+	"\x16RemovePoliciesResponse\"C\n" +
 	"\x13ListPoliciesRequest\x12\x18\n" +
-	"\anetwork\x18\x01 \x01(\tR\anetwork\"G\n" +
+	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x12\n" +
+	"\x04gaps\x18\x02 \x01(\bR\x04gaps\"s\n" +
 	"\x14ListPoliciesResponse\x12/\n" +
-	"\bpolicies\x18\x01 \x03(\v2\x13.overlayd.v1.PolicyR\bpolicies\"\xe4\x01\n" +
+	"\bpolicies\x18\x01 \x03(\v2\x13.overlayd.v1.PolicyR\bpolicies\x12*\n" +
+	"\x04gaps\x18\x02 \x03(\v2\x16.overlayd.v1.PolicyGapR\x04gaps\"\xe7\x01\n" +
+	"\tPolicyGap\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1a\n" +
+	"\bintended\x18\x02 \x01(\bR\bintended\x12\x18\n" +
+	"\anetwork\x18\x03 \x01(\tR\anetwork\x12\x16\n" +
+	"\x06policy\x18\x04 \x01(\tR\x06policy\x12\x16\n" +
+	"\x06detail\x18\x05 \x01(\tR\x06detail\x12\x1e\n" +
+	"\n" +
+	"containers\x18\x06 \x03(\tR\n" +
+	"containers\x12\x14\n" +
+	"\x05nodes\x18\a \x03(\tR\x05nodes\x12\x18\n" +
+	"\aproblem\x18\b \x01(\tR\aproblem\x12\x10\n" +
+	"\x03fix\x18\t \x01(\tR\x03fix\"\xe4\x01\n" +
 	"\x06Policy\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -780,13 +1044,17 @@ const file_overlayd_v1_policy_proto_rawDesc = "" +
 	"\bselected\x18\x06 \x01(\rR\bselected\x12\x1a\n" +
 	"\bisolates\x18\a \x03(\tR\bisolates\x12\x18\n" +
 	"\aingress\x18\b \x03(\tR\aingress\x12\x16\n" +
-	"\x06egress\x18\t \x03(\tR\x06egress\"\x14\n" +
-	"\x12ListDenialsRequest\"d\n" +
+	"\x06egress\x18\t \x03(\tR\x06egress\".\n" +
+	"\x12ListDenialsRequest\x12\x18\n" +
+	"\acluster\x18\x01 \x01(\bR\acluster\"\xca\x01\n" +
 	"\x13ListDenialsResponse\x12-\n" +
 	"\adenials\x18\x01 \x03(\v2\x13.overlayd.v1.DenialR\adenials\x12\x1e\n" +
 	"\n" +
 	"incomplete\x18\x02 \x01(\bR\n" +
-	"incomplete\"\xa6\x02\n" +
+	"incomplete\x12\x14\n" +
+	"\x05nodes\x18\x03 \x03(\tR\x05nodes\x122\n" +
+	"\amissing\x18\x04 \x03(\v2\x18.overlayd.v1.MissingNodeR\amissing\x12\x1a\n" +
+	"\bwithheld\x18\x05 \x01(\bR\bwithheld\"\xba\x02\n" +
 	"\x06Denial\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x1c\n" +
 	"\tdirection\x18\x02 \x01(\tR\tdirection\x12\x14\n" +
@@ -799,7 +1067,8 @@ const file_overlayd_v1_policy_proto_rawDesc = "" +
 	"\x04port\x18\b \x01(\tR\x04port\x12\x18\n" +
 	"\apackets\x18\t \x01(\x04R\apackets\x12\x1a\n" +
 	"\bpolicies\x18\n" +
-	" \x03(\tR\bpolicies\"\x1a\n" +
+	" \x03(\tR\bpolicies\x12\x12\n" +
+	"\x04node\x18\v \x01(\tR\x04node\"\x1a\n" +
 	"\x18ReloadPodPoliciesRequest\"\x1b\n" +
 	"\x19ReloadPodPoliciesResponse2\xd7\x03\n" +
 	"\rPolicyService\x12V\n" +
@@ -821,41 +1090,48 @@ func file_overlayd_v1_policy_proto_rawDescGZIP() []byte {
 	return file_overlayd_v1_policy_proto_rawDescData
 }
 
-var file_overlayd_v1_policy_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_overlayd_v1_policy_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_overlayd_v1_policy_proto_goTypes = []any{
 	(*ApplyPoliciesRequest)(nil),      // 0: overlayd.v1.ApplyPoliciesRequest
 	(*ApplyPoliciesResponse)(nil),     // 1: overlayd.v1.ApplyPoliciesResponse
 	(*PolicyChange)(nil),              // 2: overlayd.v1.PolicyChange
-	(*RemovePoliciesRequest)(nil),     // 3: overlayd.v1.RemovePoliciesRequest
-	(*RemovePoliciesResponse)(nil),    // 4: overlayd.v1.RemovePoliciesResponse
-	(*ListPoliciesRequest)(nil),       // 5: overlayd.v1.ListPoliciesRequest
-	(*ListPoliciesResponse)(nil),      // 6: overlayd.v1.ListPoliciesResponse
-	(*Policy)(nil),                    // 7: overlayd.v1.Policy
-	(*ListDenialsRequest)(nil),        // 8: overlayd.v1.ListDenialsRequest
-	(*ListDenialsResponse)(nil),       // 9: overlayd.v1.ListDenialsResponse
-	(*Denial)(nil),                    // 10: overlayd.v1.Denial
-	(*ReloadPodPoliciesRequest)(nil),  // 11: overlayd.v1.ReloadPodPoliciesRequest
-	(*ReloadPodPoliciesResponse)(nil), // 12: overlayd.v1.ReloadPodPoliciesResponse
+	(*SelectorMatch)(nil),             // 3: overlayd.v1.SelectorMatch
+	(*RemovePoliciesRequest)(nil),     // 4: overlayd.v1.RemovePoliciesRequest
+	(*RemovePoliciesResponse)(nil),    // 5: overlayd.v1.RemovePoliciesResponse
+	(*ListPoliciesRequest)(nil),       // 6: overlayd.v1.ListPoliciesRequest
+	(*ListPoliciesResponse)(nil),      // 7: overlayd.v1.ListPoliciesResponse
+	(*PolicyGap)(nil),                 // 8: overlayd.v1.PolicyGap
+	(*Policy)(nil),                    // 9: overlayd.v1.Policy
+	(*ListDenialsRequest)(nil),        // 10: overlayd.v1.ListDenialsRequest
+	(*ListDenialsResponse)(nil),       // 11: overlayd.v1.ListDenialsResponse
+	(*Denial)(nil),                    // 12: overlayd.v1.Denial
+	(*ReloadPodPoliciesRequest)(nil),  // 13: overlayd.v1.ReloadPodPoliciesRequest
+	(*ReloadPodPoliciesResponse)(nil), // 14: overlayd.v1.ReloadPodPoliciesResponse
+	(*MissingNode)(nil),               // 15: overlayd.v1.MissingNode
 }
 var file_overlayd_v1_policy_proto_depIdxs = []int32{
 	2,  // 0: overlayd.v1.ApplyPoliciesResponse.changes:type_name -> overlayd.v1.PolicyChange
-	7,  // 1: overlayd.v1.ListPoliciesResponse.policies:type_name -> overlayd.v1.Policy
-	10, // 2: overlayd.v1.ListDenialsResponse.denials:type_name -> overlayd.v1.Denial
-	0,  // 3: overlayd.v1.PolicyService.ApplyPolicies:input_type -> overlayd.v1.ApplyPoliciesRequest
-	3,  // 4: overlayd.v1.PolicyService.RemovePolicies:input_type -> overlayd.v1.RemovePoliciesRequest
-	5,  // 5: overlayd.v1.PolicyService.ListPolicies:input_type -> overlayd.v1.ListPoliciesRequest
-	8,  // 6: overlayd.v1.PolicyService.ListDenials:input_type -> overlayd.v1.ListDenialsRequest
-	11, // 7: overlayd.v1.PolicyService.ReloadPodPolicies:input_type -> overlayd.v1.ReloadPodPoliciesRequest
-	1,  // 8: overlayd.v1.PolicyService.ApplyPolicies:output_type -> overlayd.v1.ApplyPoliciesResponse
-	4,  // 9: overlayd.v1.PolicyService.RemovePolicies:output_type -> overlayd.v1.RemovePoliciesResponse
-	6,  // 10: overlayd.v1.PolicyService.ListPolicies:output_type -> overlayd.v1.ListPoliciesResponse
-	9,  // 11: overlayd.v1.PolicyService.ListDenials:output_type -> overlayd.v1.ListDenialsResponse
-	12, // 12: overlayd.v1.PolicyService.ReloadPodPolicies:output_type -> overlayd.v1.ReloadPodPoliciesResponse
-	8,  // [8:13] is the sub-list for method output_type
-	3,  // [3:8] is the sub-list for method input_type
-	3,  // [3:3] is the sub-list for extension type_name
-	3,  // [3:3] is the sub-list for extension extendee
-	0,  // [0:3] is the sub-list for field type_name
+	3,  // 1: overlayd.v1.PolicyChange.select:type_name -> overlayd.v1.SelectorMatch
+	3,  // 2: overlayd.v1.PolicyChange.peers:type_name -> overlayd.v1.SelectorMatch
+	9,  // 3: overlayd.v1.ListPoliciesResponse.policies:type_name -> overlayd.v1.Policy
+	8,  // 4: overlayd.v1.ListPoliciesResponse.gaps:type_name -> overlayd.v1.PolicyGap
+	12, // 5: overlayd.v1.ListDenialsResponse.denials:type_name -> overlayd.v1.Denial
+	15, // 6: overlayd.v1.ListDenialsResponse.missing:type_name -> overlayd.v1.MissingNode
+	0,  // 7: overlayd.v1.PolicyService.ApplyPolicies:input_type -> overlayd.v1.ApplyPoliciesRequest
+	4,  // 8: overlayd.v1.PolicyService.RemovePolicies:input_type -> overlayd.v1.RemovePoliciesRequest
+	6,  // 9: overlayd.v1.PolicyService.ListPolicies:input_type -> overlayd.v1.ListPoliciesRequest
+	10, // 10: overlayd.v1.PolicyService.ListDenials:input_type -> overlayd.v1.ListDenialsRequest
+	13, // 11: overlayd.v1.PolicyService.ReloadPodPolicies:input_type -> overlayd.v1.ReloadPodPoliciesRequest
+	1,  // 12: overlayd.v1.PolicyService.ApplyPolicies:output_type -> overlayd.v1.ApplyPoliciesResponse
+	5,  // 13: overlayd.v1.PolicyService.RemovePolicies:output_type -> overlayd.v1.RemovePoliciesResponse
+	7,  // 14: overlayd.v1.PolicyService.ListPolicies:output_type -> overlayd.v1.ListPoliciesResponse
+	11, // 15: overlayd.v1.PolicyService.ListDenials:output_type -> overlayd.v1.ListDenialsResponse
+	14, // 16: overlayd.v1.PolicyService.ReloadPodPolicies:output_type -> overlayd.v1.ReloadPodPoliciesResponse
+	12, // [12:17] is the sub-list for method output_type
+	7,  // [7:12] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_overlayd_v1_policy_proto_init() }
@@ -863,13 +1139,14 @@ func file_overlayd_v1_policy_proto_init() {
 	if File_overlayd_v1_policy_proto != nil {
 		return
 	}
+	file_overlayd_v1_events_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_overlayd_v1_policy_proto_rawDesc), len(file_overlayd_v1_policy_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   13,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -7,6 +7,7 @@
 package peerv1
 
 import (
+	v11 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	v1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
@@ -23,8 +24,12 @@ const (
 )
 
 type GetFiguresRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Flows         bool                   `protobuf:"varint,1,opt,name=flows,proto3" json:"flows,omitempty"` // as in overlayd.v1.GetLiveRequest
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Flows bool                   `protobuf:"varint,1,opt,name=flows,proto3" json:"flows,omitempty"` // as in overlayd.v1.GetLiveRequest
+	// These ask for the fields of their names in the response. A release before 0.5.0 ignores them.
+	Drops         bool           `protobuf:"varint,2,opt,name=drops,proto3" json:"drops,omitempty"`
+	Denials       bool           `protobuf:"varint,3,opt,name=denials,proto3" json:"denials,omitempty"`
+	Policy        *PolicyRequest `protobuf:"bytes,4,opt,name=policy,proto3" json:"policy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -66,9 +71,33 @@ func (x *GetFiguresRequest) GetFlows() bool {
 	return false
 }
 
+func (x *GetFiguresRequest) GetDrops() bool {
+	if x != nil {
+		return x.Drops
+	}
+	return false
+}
+
+func (x *GetFiguresRequest) GetDenials() bool {
+	if x != nil {
+		return x.Denials
+	}
+	return false
+}
+
+func (x *GetFiguresRequest) GetPolicy() *PolicyRequest {
+	if x != nil {
+		return x.Policy
+	}
+	return nil
+}
+
 type GetFiguresResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Figures       *v1.Figures            `protobuf:"bytes,1,opt,name=figures,proto3" json:"figures,omitempty"`
+	state         protoimpl.MessageState  `protogen:"open.v1"`
+	Figures       *v1.Figures             `protobuf:"bytes,1,opt,name=figures,proto3" json:"figures,omitempty"`
+	Drops         *v1.ListDropsResponse   `protobuf:"bytes,2,opt,name=drops,proto3" json:"drops,omitempty"` // without samples
+	Denials       *v1.ListDenialsResponse `protobuf:"bytes,3,opt,name=denials,proto3" json:"denials,omitempty"`
+	Policy        *PolicyStatus           `protobuf:"bytes,4,opt,name=policy,proto3" json:"policy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -110,15 +139,172 @@ func (x *GetFiguresResponse) GetFigures() *v1.Figures {
 	return nil
 }
 
+func (x *GetFiguresResponse) GetDrops() *v1.ListDropsResponse {
+	if x != nil {
+		return x.Drops
+	}
+	return nil
+}
+
+func (x *GetFiguresResponse) GetDenials() *v1.ListDenialsResponse {
+	if x != nil {
+		return x.Denials
+	}
+	return nil
+}
+
+func (x *GetFiguresResponse) GetPolicy() *PolicyStatus {
+	if x != nil {
+		return x.Policy
+	}
+	return nil
+}
+
+// PolicyRequest may propose policies, which the node checks in place of the stored ones of their names. Only a manager can.
+type PolicyRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Network       string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`   // ID; empty = no proposal
+	Policies      []*v11.Policy          `protobuf:"bytes,2,rep,name=policies,proto3" json:"policies,omitempty"` // only name and spec
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PolicyRequest) Reset() {
+	*x = PolicyRequest{}
+	mi := &file_overlayd_peer_v1_figures_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PolicyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PolicyRequest) ProtoMessage() {}
+
+func (x *PolicyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_peer_v1_figures_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PolicyRequest.ProtoReflect.Descriptor instead.
+func (*PolicyRequest) Descriptor() ([]byte, []int) {
+	return file_overlayd_peer_v1_figures_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *PolicyRequest) GetNetwork() string {
+	if x != nil {
+		return x.Network
+	}
+	return ""
+}
+
+func (x *PolicyRequest) GetPolicies() []*v11.Policy {
+	if x != nil {
+		return x.Policies
+	}
+	return nil
+}
+
+// PolicyStatus covers the containers of one node.
+type PolicyStatus struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"` // of the replica that the node enforces
+	Gaps          []*v1.PolicyGap        `protobuf:"bytes,2,rep,name=gaps,proto3" json:"gaps,omitempty"`
+	Matched       bool                   `protobuf:"varint,3,opt,name=matched,proto3" json:"matched,omitempty"` // the node has checked the proposal
+	Matches       []*v1.SelectorMatch    `protobuf:"bytes,4,rep,name=matches,proto3" json:"matches,omitempty"`  // of its selectors, if they match a container
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PolicyStatus) Reset() {
+	*x = PolicyStatus{}
+	mi := &file_overlayd_peer_v1_figures_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PolicyStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PolicyStatus) ProtoMessage() {}
+
+func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_peer_v1_figures_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PolicyStatus.ProtoReflect.Descriptor instead.
+func (*PolicyStatus) Descriptor() ([]byte, []int) {
+	return file_overlayd_peer_v1_figures_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *PolicyStatus) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *PolicyStatus) GetGaps() []*v1.PolicyGap {
+	if x != nil {
+		return x.Gaps
+	}
+	return nil
+}
+
+func (x *PolicyStatus) GetMatched() bool {
+	if x != nil {
+		return x.Matched
+	}
+	return false
+}
+
+func (x *PolicyStatus) GetMatches() []*v1.SelectorMatch {
+	if x != nil {
+		return x.Matches
+	}
+	return nil
+}
+
 var File_overlayd_peer_v1_figures_proto protoreflect.FileDescriptor
 
 const file_overlayd_peer_v1_figures_proto_rawDesc = "" +
 	"\n" +
-	"\x1eoverlayd/peer/v1/figures.proto\x12\x10overlayd.peer.v1\x1a\x16overlayd/v1/live.proto\")\n" +
+	"\x1eoverlayd/peer/v1/figures.proto\x12\x10overlayd.peer.v1\x1a\x1doverlayd/state/v1/state.proto\x1a\x16overlayd/v1/live.proto\x1a\x16overlayd/v1/node.proto\x1a\x18overlayd/v1/policy.proto\"\x92\x01\n" +
 	"\x11GetFiguresRequest\x12\x14\n" +
-	"\x05flows\x18\x01 \x01(\bR\x05flows\"D\n" +
+	"\x05flows\x18\x01 \x01(\bR\x05flows\x12\x14\n" +
+	"\x05drops\x18\x02 \x01(\bR\x05drops\x12\x18\n" +
+	"\adenials\x18\x03 \x01(\bR\adenials\x127\n" +
+	"\x06policy\x18\x04 \x01(\v2\x1f.overlayd.peer.v1.PolicyRequestR\x06policy\"\xee\x01\n" +
 	"\x12GetFiguresResponse\x12.\n" +
-	"\afigures\x18\x01 \x01(\v2\x14.overlayd.v1.FiguresR\afigures2i\n" +
+	"\afigures\x18\x01 \x01(\v2\x14.overlayd.v1.FiguresR\afigures\x124\n" +
+	"\x05drops\x18\x02 \x01(\v2\x1e.overlayd.v1.ListDropsResponseR\x05drops\x12:\n" +
+	"\adenials\x18\x03 \x01(\v2 .overlayd.v1.ListDenialsResponseR\adenials\x126\n" +
+	"\x06policy\x18\x04 \x01(\v2\x1e.overlayd.peer.v1.PolicyStatusR\x06policy\"`\n" +
+	"\rPolicyRequest\x12\x18\n" +
+	"\anetwork\x18\x01 \x01(\tR\anetwork\x125\n" +
+	"\bpolicies\x18\x02 \x03(\v2\x19.overlayd.state.v1.PolicyR\bpolicies\"\xa0\x01\n" +
+	"\fPolicyStatus\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\x12*\n" +
+	"\x04gaps\x18\x02 \x03(\v2\x16.overlayd.v1.PolicyGapR\x04gaps\x12\x18\n" +
+	"\amatched\x18\x03 \x01(\bR\amatched\x124\n" +
+	"\amatches\x18\x04 \x03(\v2\x1a.overlayd.v1.SelectorMatchR\amatches2i\n" +
 	"\x0eFiguresService\x12W\n" +
 	"\n" +
 	"GetFigures\x12#.overlayd.peer.v1.GetFiguresRequest\x1a$.overlayd.peer.v1.GetFiguresResponseBGZEgithub.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1;peerv1b\x06proto3"
@@ -135,21 +321,35 @@ func file_overlayd_peer_v1_figures_proto_rawDescGZIP() []byte {
 	return file_overlayd_peer_v1_figures_proto_rawDescData
 }
 
-var file_overlayd_peer_v1_figures_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
+var file_overlayd_peer_v1_figures_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_overlayd_peer_v1_figures_proto_goTypes = []any{
-	(*GetFiguresRequest)(nil),  // 0: overlayd.peer.v1.GetFiguresRequest
-	(*GetFiguresResponse)(nil), // 1: overlayd.peer.v1.GetFiguresResponse
-	(*v1.Figures)(nil),         // 2: overlayd.v1.Figures
+	(*GetFiguresRequest)(nil),      // 0: overlayd.peer.v1.GetFiguresRequest
+	(*GetFiguresResponse)(nil),     // 1: overlayd.peer.v1.GetFiguresResponse
+	(*PolicyRequest)(nil),          // 2: overlayd.peer.v1.PolicyRequest
+	(*PolicyStatus)(nil),           // 3: overlayd.peer.v1.PolicyStatus
+	(*v1.Figures)(nil),             // 4: overlayd.v1.Figures
+	(*v1.ListDropsResponse)(nil),   // 5: overlayd.v1.ListDropsResponse
+	(*v1.ListDenialsResponse)(nil), // 6: overlayd.v1.ListDenialsResponse
+	(*v11.Policy)(nil),             // 7: overlayd.state.v1.Policy
+	(*v1.PolicyGap)(nil),           // 8: overlayd.v1.PolicyGap
+	(*v1.SelectorMatch)(nil),       // 9: overlayd.v1.SelectorMatch
 }
 var file_overlayd_peer_v1_figures_proto_depIdxs = []int32{
-	2, // 0: overlayd.peer.v1.GetFiguresResponse.figures:type_name -> overlayd.v1.Figures
-	0, // 1: overlayd.peer.v1.FiguresService.GetFigures:input_type -> overlayd.peer.v1.GetFiguresRequest
-	1, // 2: overlayd.peer.v1.FiguresService.GetFigures:output_type -> overlayd.peer.v1.GetFiguresResponse
-	2, // [2:3] is the sub-list for method output_type
-	1, // [1:2] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	2, // 0: overlayd.peer.v1.GetFiguresRequest.policy:type_name -> overlayd.peer.v1.PolicyRequest
+	4, // 1: overlayd.peer.v1.GetFiguresResponse.figures:type_name -> overlayd.v1.Figures
+	5, // 2: overlayd.peer.v1.GetFiguresResponse.drops:type_name -> overlayd.v1.ListDropsResponse
+	6, // 3: overlayd.peer.v1.GetFiguresResponse.denials:type_name -> overlayd.v1.ListDenialsResponse
+	3, // 4: overlayd.peer.v1.GetFiguresResponse.policy:type_name -> overlayd.peer.v1.PolicyStatus
+	7, // 5: overlayd.peer.v1.PolicyRequest.policies:type_name -> overlayd.state.v1.Policy
+	8, // 6: overlayd.peer.v1.PolicyStatus.gaps:type_name -> overlayd.v1.PolicyGap
+	9, // 7: overlayd.peer.v1.PolicyStatus.matches:type_name -> overlayd.v1.SelectorMatch
+	0, // 8: overlayd.peer.v1.FiguresService.GetFigures:input_type -> overlayd.peer.v1.GetFiguresRequest
+	1, // 9: overlayd.peer.v1.FiguresService.GetFigures:output_type -> overlayd.peer.v1.GetFiguresResponse
+	9, // [9:10] is the sub-list for method output_type
+	8, // [8:9] is the sub-list for method input_type
+	8, // [8:8] is the sub-list for extension type_name
+	8, // [8:8] is the sub-list for extension extendee
+	0, // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_overlayd_peer_v1_figures_proto_init() }
@@ -163,7 +363,7 @@ func file_overlayd_peer_v1_figures_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_overlayd_peer_v1_figures_proto_rawDesc), len(file_overlayd_peer_v1_figures_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   2,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

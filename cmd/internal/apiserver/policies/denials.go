@@ -1,0 +1,135 @@
+package policies
+
+import (
+	"cmp"
+	"context"
+	"net/netip"
+	"slices"
+
+	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/netpolicy"
+	"github.com/overlayd/overlayd/controlplane"
+	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/netfilter/enforce"
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
+	"github.com/overlayd/overlayd/internal/policy"
+)
+
+// maxSentDenials limits what a node sends to another.
+const maxSentDenials = 500
+
+// ListDenials reads the kernel's records, on this node or on all.
+func (s *Service) ListDenials(ctx context.Context, req *overlaydv1.ListDenialsRequest) (*overlaydv1.ListDenialsResponse, error) {
+	res, err := s.denials(false)
+	if err != nil || !req.Cluster {
+		return res, err
+	}
+	listings, err := s.Cluster.Listings(ctx, &peerv1.GetFiguresRequest{Denials: true})
+	if err != nil {
+		return nil, convert.APIError(err)
+	}
+	self, _ := s.Cluster.Self()
+	own := controlplane.Listing{Node: s.Cluster.Tables().Node(self), Answer: &peerv1.GetFiguresResponse{Denials: res}}
+	all := new(overlaydv1.ListDenialsResponse)
+	for _, l := range append(listings, own) {
+		answer := l.Answer.GetDenials()
+		switch {
+		case answer == nil:
+			all.Missing = append(all.Missing, l.Missing())
+			continue
+		case len(answer.Missing) > 0:
+			all.Missing = append(all.Missing, &overlaydv1.MissingNode{Node: l.Node.GetName(), Reason: answer.Missing[0].Reason})
+			continue
+		}
+		for _, d := range answer.Denials {
+			d.Node = l.Node.GetName() // do not trust the reported name
+		}
+		all.Nodes, all.Denials = append(all.Nodes, l.Node.GetName()), append(all.Denials, answer.Denials...)
+		all.Incomplete, all.Withheld = all.Incomplete || answer.Incomplete, all.Withheld || answer.Withheld
+	}
+	sortDenials(all.Denials)
+	return all, nil
+}
+
+// DenialsForPeer returns the most frequent denials. A worker gets none of encrypted networks. A failure is the one entry of Missing.
+func (s *Service) DenialsForPeer(ctx context.Context) *overlaydv1.ListDenialsResponse {
+	_, worker := s.Cluster.CallingWorker(ctx)
+	res, err := s.denials(worker)
+	if err != nil {
+		return &overlaydv1.ListDenialsResponse{Missing: []*overlaydv1.MissingNode{{Reason: "it cannot read them: " + convert.ErrorText(err)}}}
+	}
+	if len(res.Denials) > maxSentDenials {
+		res.Denials, res.Incomplete = res.Denials[:maxSentDenials], true
+	}
+	return res
+}
+
+// denials returns those of this host.
+func (s *Service) denials(withholdEncrypted bool) (*overlaydv1.ListDenialsResponse, error) {
+	res := new(overlaydv1.ListDenialsResponse)
+	networks, policed := s.Cluster.Tables().Networks(), s.Agent.Policies.Networks()
+	for _, n := range networks {
+		if !policed[n.Id] {
+			continue
+		}
+		if withholdEncrypted && n.Encrypted {
+			res.Withheld = true
+			continue
+		}
+		all, err := s.Agent.Policies.Denials(n)
+		if err != nil {
+			return nil, api.Errorf(api.Refused, "", "network %s: %w", n.Name, err)
+		}
+		addDenials(res, all, s.Agent.Policies.World(n.Id), netpolicy.Bridged, n.Name)
+	}
+	podsAreWithheld := withholdEncrypted && slices.ContainsFunc(networks, (*statev1.Network).GetEncrypted)
+	if w := s.Pods.World(); w != nil && podsAreWithheld {
+		res.Withheld = true
+	} else if w != nil {
+		all, err := ruleset.ReadDenials()
+		if err != nil {
+			return nil, api.Errorf(api.Refused, "", "%w", err)
+		}
+		addDenials(res, all, w, netpolicy.Kubernetes, "")
+	}
+	sortDenials(res.Denials)
+	return res, nil
+}
+
+func sortDenials(all []*overlaydv1.Denial) {
+	slices.SortStableFunc(all, func(a, b *overlaydv1.Denial) int {
+		return cmp.Or(cmp.Compare(b.Packets, a.Packets), cmp.Compare(a.Destination, b.Destination), cmp.Compare(a.Port, b.Port), cmp.Compare(a.Source, b.Source))
+	})
+}
+
+// addDenials leaves out what the policies allow by now.
+func addDenials(res *overlaydv1.ListDenialsResponse, all []enforce.Denial, w *policy.World, r netpolicy.Runtime, network string) {
+	if len(all) == 0 || w == nil {
+		return
+	}
+	res.Incomplete = res.Incomplete || len(all) >= enforce.MaxDenials
+	at := map[netip.Addr]*policy.Subject{}
+	for i := range w.Subjects {
+		for _, a := range w.Subjects[i].Addresses {
+			at[a] = &w.Subjects[i]
+		}
+	}
+	name := func(a netip.Addr) string { return cmp.Or(at[a], new(policy.Subject)).Name }
+	for _, d := range all {
+		shown := &overlaydv1.Denial{
+			Network: network, Direction: d.Direction.String(), Audit: d.Audit, Port: d.Destination().String(), Packets: d.Packets,
+			Source: d.Src.String(), SourceName: name(d.Src), Destination: d.Dst.String(), DestinationName: name(d.Dst),
+		}
+		if s := at[d.Peer(1-d.Direction)]; s != nil {
+			v := w.Decide(s, d.Direction, d.Packet)
+			if !v.Denied && !v.Audited {
+				continue
+			}
+			shown.Network, shown.Policies = s.Group, r.Titles(v.Isolating)
+		}
+		res.Denials = append(res.Denials, shown)
+	}
+}

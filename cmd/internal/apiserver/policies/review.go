@@ -1,0 +1,169 @@
+package policies
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/overlayd/overlayd/cmd/internal/agent"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/policy"
+	"github.com/overlayd/overlayd/internal/policy/coverage"
+	"github.com/overlayd/overlayd/internal/policy/policyfile"
+)
+
+// shownMatches is how many containers a match names.
+const shownMatches = 5
+
+// proposalOf returns the zero value if the request has no policies, or their network is unknown here.
+func (s *Service) proposalOf(req *peerv1.PolicyRequest) proposal {
+	n := s.Cluster.Tables().Network(req.Network)
+	if n == nil {
+		return proposal{}
+	}
+	out := proposal{network: n}
+	for _, stored := range req.Policies {
+		if p, err := policyfile.Load(n.Name, stored.Name, stored.Spec); err == nil { // the caller has checked it
+			out.policies = append(out.policies, p)
+		}
+	}
+	return out
+}
+
+// selectorsOf returns the selector of a policy, and then those of its peers.
+func selectorsOf(p *policy.Policy) []policy.Selector {
+	selectors := []policy.Selector{p.Selector}
+	for _, r := range slices.Concat(p.Rules[:]...) {
+		for _, peer := range r.Peers {
+			if !peer.Block.IsValid() && !peer.Subjects.Hosts {
+				selectors = append(selectors, peer.Subjects)
+			}
+		}
+	}
+	return selectors
+}
+
+// matchesAmong returns the subjects that each selector of a proposal matches. It omits selectors that match none.
+func matchesAmong(subjects []policy.Subject, proposed proposal) (matches []*overlaydv1.SelectorMatch) {
+	finder, seen := policy.NewFinder(&policy.World{Subjects: subjects, Policies: proposed.policies}), map[string]bool{}
+	for i := range proposed.policies {
+		for _, selector := range selectorsOf(&proposed.policies[i]) {
+			text := selector.Text(policyfile.Containers)
+			if seen[text] {
+				continue
+			}
+			seen[text] = true
+			found := finder.Find(proposed.network.Name, &selector)
+			if len(found) == 0 {
+				continue
+			}
+			m := &overlaydv1.SelectorMatch{Selector: text, Count: uint32(len(found))}
+			for _, subject := range found[:min(len(found), shownMatches)] {
+				m.Containers = append(m.Containers, subject.Name)
+			}
+			matches = append(matches, m)
+		}
+	}
+	return matches
+}
+
+// review adds to the answer of apply what each selector matches, and warns of what the author probably does not mean. It asks all nodes,
+// because only they know the labels that no policy has tested yet.
+func (s *Service) review(ctx context.Context, n *statev1.Network, file *policyfile.File, res *overlaydv1.ApplyPoliciesResponse) {
+	req := &peerv1.PolicyRequest{Network: n.Id}
+	for _, p := range file.Policies {
+		req.Policies = append(req.Policies, &statev1.Policy{Name: p.Name, Spec: p.Spec})
+	}
+	proposed := s.proposalOf(req)
+	var answers survey
+	if proto.Size(req) <= maxChange {
+		answers = s.ask(ctx, req)
+	}
+	matches, unasked := s.sumMatches(answers, proposed)
+
+	titles, testsLabels, limitsEgress := map[string]bool{}, map[string]bool{}, false
+	var gaps []coverage.Gap
+	var absent []string
+	for i := range proposed.policies {
+		p := &proposed.policies[i]
+		titles[coverage.Title(p)], limitsEgress = true, limitsEgress || p.Isolates[policy.Egress]
+		p.LabelKeys(testsLabels)
+		for k, selector := range selectorsOf(p) {
+			text := selector.Text(policyfile.Containers)
+			m := matches[text]
+			if m == nil {
+				m = &overlaydv1.SelectorMatch{Selector: text}
+			}
+			if k == 0 {
+				res.Changes[i].Select = m
+				gaps = append(gaps, coverage.OfPolicy(p, int(m.Count))...)
+				continue
+			}
+			if !slices.ContainsFunc(res.Changes[i].Peers, func(o *overlaydv1.SelectorMatch) bool { return o.Selector == text }) {
+				res.Changes[i].Peers = append(res.Changes[i].Peers, m)
+			}
+			if m.Count == 0 {
+				absent = append(absent, text)
+			}
+		}
+	}
+	for _, g := range answers.gaps {
+		if g.Network == n.Name && titles[g.Policy] && g.Kind != coverage.GatewayHost {
+			gaps = append(gaps, g)
+		}
+	}
+	// Containers that do not run yet will have that gap too.
+	warnOfGateway := limitsEgress && n.WayOut && n.Docker != nil
+	for _, g := range coverage.Merge(gaps) {
+		res.Warnings = append(res.Warnings, g.String())
+		warnOfGateway = warnOfGateway && g.Kind != coverage.GatewayEgress
+	}
+	if warnOfGateway {
+		res.Warnings = append(res.Warnings, "Docker's containers reach the outside by docker_gwbridge, which no policy covers: make the network internal to close that")
+	}
+	if len(absent) > 0 {
+		slices.Sort(absent)
+		res.Warnings = append(res.Warnings, fmt.Sprintf("no container on network %s has these names or labels now: %s", n.Name, agent.FirstOf(slices.Compact(absent), 10)))
+	}
+	if len(unasked) > 0 && len(testsLabels) > 0 {
+		res.Warnings = append(res.Warnings, "the matches may be incomplete, because these nodes have not reported their containers' labels: "+agent.FirstOf(unasked, 10))
+	}
+}
+
+// sumMatches adds up the matches of all nodes, by selector. For the nodes that have sent none it uses the replica, and returns their names.
+func (s *Service) sumMatches(answers survey, proposed proposal) (sums map[string]*overlaydv1.SelectorMatch, unasked []string) {
+	t := s.Cluster.Tables()
+	var all []*overlaydv1.SelectorMatch
+	for _, status := range answers.statuses {
+		all = append(all, status.Matches...)
+	}
+	var rest []policy.Subject
+	for _, subject := range s.Agent.Policies.Subjects(proposed.network.Id) {
+		node := t.Endpoint(subject.ID).GetNode()
+		if subject.Local {
+			node, _ = s.Cluster.Self()
+		}
+		if subject.Host || answers.statuses[node].GetMatched() {
+			continue
+		}
+		rest = append(rest, subject)
+		if name := t.Node(node).GetName(); name != "" && !slices.Contains(unasked, name) {
+			unasked = append(unasked, name)
+		}
+	}
+	sums = map[string]*overlaydv1.SelectorMatch{}
+	for _, m := range append(all, matchesAmong(rest, proposed)...) {
+		if sums[m.Selector] == nil {
+			sums[m.Selector] = &overlaydv1.SelectorMatch{Selector: m.Selector}
+		}
+		sum := sums[m.Selector]
+		sum.Count += m.Count
+		names := slices.Sorted(slices.Values(slices.Concat(sum.Containers, m.Containers)))
+		sum.Containers = names[:min(len(names), shownMatches)]
+	}
+	return sums, unasked
+}

@@ -1,0 +1,190 @@
+package policies
+
+import (
+	"context"
+	"maps"
+	"net"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+
+	"github.com/overlayd/overlayd/cmd/internal/agent/endpoint"
+	"github.com/overlayd/overlayd/cmd/internal/netpolicy"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/internal/nldump"
+	"github.com/overlayd/overlayd/internal/policy"
+	"github.com/overlayd/overlayd/internal/policy/coverage"
+	"github.com/overlayd/overlayd/internal/policy/policyfile"
+	"github.com/overlayd/overlayd/vtep/link"
+)
+
+// hostSnapshot is the input of package coverage for this host's containers.
+type hostSnapshot struct {
+	coverage.Snapshot
+	namespaces []string // the path of each container's network namespace
+}
+
+// proposal has policies of one network that replace the stored ones of their names. The zero value has none.
+type proposal struct {
+	network  *statev1.Network
+	policies []policy.Policy
+}
+
+// worlds returns the worlds of the networks that have policies or are proposed, by their IDs. all includes those of other hosts.
+func (s *Service) worlds(proposed proposal, all bool) map[string]*policy.World {
+	worlds, local := map[string]*policy.World{}, s.Agent.Policies.Networks()
+	for _, n := range s.Cluster.Tables().Networks() {
+		if !local[n.Id] && !all {
+			continue
+		}
+		if w := s.Agent.Policies.World(n.Id); w != nil && len(w.Policies) > 0 {
+			worlds[n.Id] = w
+		}
+	}
+	if proposed.network == nil {
+		return worlds
+	}
+	w := &policy.World{Subjects: s.Agent.Policies.Subjects(proposed.network.Id), Policies: slices.Clone(proposed.policies)}
+	replaced := map[string]bool{}
+	for _, p := range proposed.policies {
+		replaced[p.Name] = true
+	}
+	if stored := worlds[proposed.network.Id]; stored != nil {
+		for _, p := range stored.Policies {
+			if p.Selector.ID != "" || !replaced[p.Name] {
+				w.Policies = append(w.Policies, p)
+			}
+		}
+	}
+	worlds[proposed.network.Id] = w
+	return worlds
+}
+
+// snapshot describes the containers of this host that a policy may concern.
+func (s *Service) snapshot(ctx context.Context, worlds map[string]*policy.World) *hostSnapshot {
+	out := &hostSnapshot{Snapshot: coverage.Snapshot{Worlds: map[string]*policy.World{}}}
+	subjects, policed := map[string]policy.Subject{}, map[string]bool{}
+	for id, w := range worlds {
+		out.Worlds[s.Cluster.Tables().Network(id).GetName()], policed[id] = w, true
+		for _, subject := range w.Subjects {
+			if subject.Local {
+				subjects[subject.ID] = subject
+			}
+		}
+	}
+	var docker []netpolicy.DockerContainer
+	listed := false
+	if s.Docker != nil {
+		docker, listed = s.Docker(ctx, policed)
+	}
+	if len(worlds) == 0 && len(docker) == 0 {
+		return out
+	}
+	records := map[string]*endpoint.Record{}
+	for _, r := range s.Agent.Table.All() {
+		if !r.Vacated() && r.Link != endpoint.None && !s.Cluster.Tables().Network(r.Network).GetIngress() {
+			records[r.ID] = r
+		}
+	}
+	subjectOf := func(r *endpoint.Record) policy.Subject {
+		if subject, known := subjects[r.VTEPID()]; known {
+			return subject
+		}
+		return policy.Subject{ID: r.VTEPID(), Name: r.Title(), Group: s.Cluster.Tables().Network(r.Network).GetName()}
+	}
+
+	for _, c := range docker {
+		for _, id := range slices.Sorted(maps.Keys(c.Identities)) {
+			r := records[id]
+			if r == nil {
+				continue
+			}
+			subject := subjectOf(r)
+			if identity := c.Identities[id]; identity.Described && r.Handover { // a network without policies has no labels yet
+				subject.Labels, subject.Names = identity.Labels, slices.Concat(subject.Names, identity.Names)
+			}
+			c.Subjects = append(c.Subjects, subject)
+			delete(records, id)
+		}
+		out.add(c.Container, c.Sandbox)
+	}
+
+	for _, own := range byContainer(records) {
+		first := own[0]
+		c := coverage.Container{Name: subjectOf(first).Name}
+		for _, r := range own {
+			c.Subjects = append(c.Subjects, subjectOf(r))
+			c.LabelsLost = c.LabelsLost || r.Identity.Lost
+		}
+		switch {
+		case !out.Protected(&c), first.Link != endpoint.Up, first.Namespace.Cookie == s.Agent.Table.Host.Home:
+		case first.Handover && !listed:
+			c.Unknown = "Docker has not listed the container's other networks and ports"
+		case !first.Handover:
+			c.Foreign, c.Unknown = foreignInterfaces(own)
+		}
+		out.add(c, first.Path())
+	}
+	return out
+}
+
+func (s *hostSnapshot) add(c coverage.Container, namespace string) {
+	s.Containers, s.namespaces = append(s.Containers, c), append(s.namespaces, namespace)
+}
+
+// byContainer groups records by their network namespaces, in a stable order.
+func byContainer(records map[string]*endpoint.Record) (groups [][]*endpoint.Record) {
+	index := map[endpoint.Container]int{}
+	for _, id := range slices.Sorted(maps.Keys(records)) {
+		r := records[id]
+		i, seen := index[r.Container()]
+		if !seen || r.NetNS == "" { // a runtime has not named the namespace yet
+			i, index[r.Container()] = len(groups), len(groups)
+			groups = append(groups, nil)
+		}
+		groups[i] = append(groups[i], r)
+	}
+	return groups
+}
+
+// foreignInterfaces lists the interfaces that lead out of a container and belong to none of its records.
+func foreignInterfaces(own []*endpoint.Record) (foreign []string, unknown string) {
+	var links []netlink.Link
+	ns, err := link.OpenNamespace(own[0].Path())
+	if err == nil {
+		defer ns.Close()
+		err = ns.Do(func() (err error) {
+			links, err = nldump.Retry(netlink.LinkList)
+			return err
+		})
+	}
+	if err != nil {
+		return nil, "overlayd cannot read its interfaces: " + err.Error()
+	}
+	for _, l := range links {
+		a := l.Attrs()
+		leadsOut := a.NetNsID >= 0 || l.Type() == "device" && a.Flags&net.FlagLoopback == 0
+		isOwn := slices.ContainsFunc(own, func(r *endpoint.Record) bool { return r.Interface == a.Name || r.MAC == a.HardwareAddr.String() })
+		if leadsOut && !isOwn && a.Flags&net.FlagUp != 0 {
+			foreign = append(foreign, "its interface "+a.Name+", which is not overlayd's")
+		}
+	}
+	return foreign, ""
+}
+
+// waiting returns the stored policies whose networks do not exist.
+func (s *Service) waiting() (policies []policy.Policy) {
+	t, exists := s.Cluster.Tables(), map[string]bool{}
+	for _, n := range t.Networks() {
+		for _, key := range netpolicy.Keys(n) {
+			exists[key] = true
+		}
+	}
+	for _, stored := range t.Policies() {
+		if !exists[stored.Network] {
+			p, _ := policyfile.Load(stored.Network, stored.Name, stored.Spec) // it shows what would be in force
+			policies = append(policies, p)
+		}
+	}
+	return policies
+}

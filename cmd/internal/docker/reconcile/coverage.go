@@ -1,0 +1,113 @@
+package reconcile
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/overlayd/overlayd/cmd/internal/agent/endpoint"
+	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
+	"github.com/overlayd/overlayd/cmd/internal/docker/inventory"
+	"github.com/overlayd/overlayd/cmd/internal/netpolicy"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/internal/policy"
+	"github.com/overlayd/overlayd/internal/policy/coverage"
+	"github.com/overlayd/overlayd/internal/policy/policyfile"
+)
+
+// iccOption says whether the containers of a bridge reach each other. Docker sets it to false when it creates docker_gwbridge.
+const iccOption = "com.docker.network.bridge.enable_icc"
+
+// sharesGateway reports whether an engine's docker_gwbridge lets containers reach each other.
+func sharesGateway(networks []dockerapi.Network) bool {
+	return slices.ContainsFunc(networks, func(n dockerapi.Network) bool {
+		return n.Name == dockerapi.GatewayBridge && !slices.Contains([]string{"false", "False", "FALSE", "f", "F", "0"}, n.Options[iccOption])
+	})
+}
+
+// Containers describes the containers that have a policy label, or are on one of some networks, given by their IDs. listed is false
+// until the engine has answered.
+func (r *Reconciler) Containers(ctx context.Context, networks map[string]bool) (all []netpolicy.DockerContainer, listed bool) {
+	running, at := r.Inventory.Containers()
+	if len(networks) == 0 && !slices.ContainsFunc(running, func(x inventory.Container) bool { return hasPolicyLabel(&x) }) {
+		return nil, !at.IsZero()
+	}
+	h := r.hostState()
+	h.policed = networks
+	h.images, _ = r.Inventory.Labels.OfImages(ctx, neededImages(h)) // the host's pass reports a failure
+	return describeAll(h, r.Cluster.Tables().Network, r.sharedGateway.Load()), h.listed
+}
+
+func describeAll(h *hostState, network func(id string) *statev1.Network, sharedGateway bool) (all []netpolicy.DockerContainer) {
+	bySandbox := map[string][]localEndpoint{}
+	for _, r := range h.endpoints {
+		bySandbox[r.sandbox] = append(bySandbox[r.sandbox], r)
+	}
+	for i := range h.running {
+		x := &h.running[i]
+		var endpoints []localEndpoint
+		if len(x.Networks) > 0 { // otherwise it uses the namespace of another container
+			endpoints = bySandbox[x.Sandbox]
+		}
+		policed := slices.ContainsFunc(endpoints, func(r localEndpoint) bool { return h.policed[r.Network] })
+		if !policed && !hasPolicyLabel(x) {
+			continue
+		}
+		c := describeContainer(h, x, endpoints, network)
+		if c.Gateway != coverage.NoGateway && sharedGateway {
+			c.Gateway = coverage.SharedGateway
+		}
+		all = append(all, c)
+	}
+	return all
+}
+
+func describeContainer(h *hostState, x *inventory.Container, endpoints []localEndpoint, network func(id string) *statev1.Network) netpolicy.DockerContainer {
+	c := netpolicy.DockerContainer{Sandbox: x.Sandbox, Identities: map[string]endpoint.Identity{}}
+	c.Name, c.Ports, c.Label = x.Name, slices.Clone(x.Ports), policyfile.Enforces(x.Labels)
+	if len(x.Networks) == 0 {
+		c.Foreign = []string{"the networks of the container whose namespace it uses"}
+	}
+	image, imageIsRead := h.images[x.Image]
+	inMesh := slices.ContainsFunc(endpoints, func(r localEndpoint) bool { return network(r.Network).GetIngress() })
+	for _, at := range x.Networks {
+		i := slices.IndexFunc(endpoints, func(r localEndpoint) bool { return slices.Contains(r.IPs, at.IP.String()) })
+		switch {
+		case i >= 0:
+			r := endpoints[i]
+			c.Identities[r.ID] = r.Identity
+			if imageIsRead || len(x.Labels) == 0 {
+				c.Identities[r.ID] = identityOf(x, &at, image)
+			}
+			if network(r.Network).GetWayOut() && (r.Handover || r.Identity.Described) {
+				c.Gateway = coverage.IsolatedGateway
+			}
+		case at.Network == "ingress" && x.Task != "":
+			inMesh = true
+		case at.Network != "none":
+			c.Foreign = append(c.Foreign, "Docker's network "+at.Network)
+		}
+	}
+	if inMesh {
+		c.Ports = append(c.Ports, "those of service "+x.Service)
+	}
+	for key, value := range x.Labels {
+		if !imageIsRead || !policy.IsLabel(key, value) || !inherits(x, image, key) {
+			continue
+		}
+		if c.ImageLabels == nil {
+			c.ImageLabels = policy.Labels{}
+		}
+		c.ImageLabels[key] = value
+	}
+	return c
+}
+
+func hasPolicyLabel(x *inventory.Container) bool {
+	for key := range x.Labels {
+		if strings.HasPrefix(key, policyfile.LabelPrefix) {
+			return true
+		}
+	}
+	return false
+}
