@@ -28,11 +28,12 @@ import (
 
 // member is a cluster host. Its daemon has a data directory and no static networks.
 type member struct {
-	t      *testing.T
-	host   *lab.Host
-	dir    string
-	more   string // lines of its configuration file
-	socket string // of the daemon that runs
+	t       *testing.T
+	host    *lab.Host
+	dir     string
+	more    string // lines of its configuration file
+	socket  string // of the daemon that runs
+	runtime string // the directory of that socket; "" = each daemon gets a new one
 	// earlier holds the logs of this host's previous daemons.
 	earlier string
 	daemon  *running
@@ -79,7 +80,15 @@ func (m *member) start() {
 	if overlayd == "" {
 		overlayd = program(m.t)
 	}
-	m.daemon = ready(m.t, launchOf(m.t, overlayd, m.host, "data_dir: "+m.dir+"\n"+m.more, ""))
+	var flags []string
+	if m.runtime != "" {
+		flags = []string{"--socket", filepath.Join(m.runtime, "api.sock")}
+	}
+	m.daemon = launchOf(m.t, overlayd, m.host, "data_dir: "+m.dir+"\n"+m.more, "", flags...)
+	if m.runtime != "" {
+		m.daemon.socket = flags[1]
+	}
+	ready(m.t, m.daemon)
 	m.socket = m.daemon.socket
 }
 

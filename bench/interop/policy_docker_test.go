@@ -59,6 +59,12 @@ func policyWithCompose(t *testing.T, a, b *dockerHost, file string) {
 	p.add("admin", b.enter("admin"))
 	p.await(t, "with an image's labels", p.matrix(onlyToDatabase(false, "api", "admin")))
 
+	a.says("{network: shop_default, policies: [{name: x, select: tier=admin, egress: []}]}",
+		`select tier=admin matches admin .*egress of admin through docker_gwbridge.*does not select copy, because a label .* comes from the image`, "policy", "apply", "--dry-run", "-")
+	a.docker("network", "connect", "bridge", "shop_db_1")
+	b.says("", "warning: label overlayd.policy.ingress .*does not protect shop_db_1 on Docker's network bridge", "policy", "list")
+	a.docker("network", "disconnect", "bridge", "shop_db_1")
+
 	// The container's first instruction sends a query, which the witness would record.
 	a.applyPolicies("{network: shop_default, policies: [{name: jobs, select: kind=job, egress: []}]}")
 	web := p.all["web"]
