@@ -119,7 +119,8 @@ func onEachPath(t *testing.T, when string, check func(path) error) {
 	all.Wait()
 }
 
-// keepsServing requests large responses on each path while change runs, and once more afterwards. None may fail.
+// keepsServing requests large responses on each path while change runs, and once more afterwards. A request takes seconds here, so one
+// may be under way when its task ends or its port changes hands. The next one on that path has to succeed, and so does the last.
 func keepsServing(t *testing.T, when string, change func()) {
 	t.Helper()
 	began := time.Now()
@@ -129,18 +130,25 @@ func keepsServing(t *testing.T, when string, change func()) {
 	defer stop()
 	load.Go(func() {
 		onEachPath(t, when, func(p path) error {
-			var failures []error
-			requests := 0
+			var outages []error
+			var previous error
+			requests, failures := 0, 0
 			for last := false; !last; requests++ {
 				<-time.After(4 * time.Second) // more load would starve the daemons
 				last = changing.Err() != nil
 				sent := time.Since(began)
-				if err := p.get("large", slowAnswer); err != nil {
-					failures = append(failures, fmt.Errorf("at %.0f s: %w", sent.Seconds(), err))
+				err := p.get("large", slowAnswer)
+				if err != nil {
+					failures++
+					t.Logf("%s, %s, at %.0f s: %v", when, p.name, sent.Seconds(), err)
 				}
+				if err != nil && (previous != nil || last) {
+					outages = append(outages, fmt.Errorf("it does not serve at %.0f s: %w", sent.Seconds(), err))
+				}
+				previous = err
 			}
-			t.Logf("%s, %s: %d of %d requests failed", when, p.name, len(failures), requests)
-			return errors.Join(failures...)
+			t.Logf("%s, %s: %d of %d requests failed", when, p.name, failures, requests)
+			return errors.Join(outages...)
 		})
 	})
 	change()
