@@ -69,7 +69,8 @@ func bootSystemd(t *testing.T, older string) {
 	if older != "" {
 		linktest.Must(t, exec.Command("cp", older, out+"/older").Run())
 	}
-	inside := fmt.Sprintf("OVERLAYD_TEST_BOOTED=1 OVERLAYD_SOAK=%q exec /out/test -test.v -test.timeout 30m -test.run '^%s$'\n", os.Getenv("OVERLAYD_SOAK"), t.Name())
+	inside := fmt.Sprintf("OVERLAYD_TEST_BOOTED=1 OVERLAYD_SOAK=%q %s=%q exec /out/test -test.v -test.timeout 30m -test.run '^%s$'\n",
+		os.Getenv("OVERLAYD_SOAK"), guestEnv, os.Getenv(guestEnv), t.Name())
 	linktest.Must(t, os.WriteFile(out+"/inside.sh", []byte(inside), 0o644))
 	cmd := exec.CommandContext(t.Context(), "unshare", "--net", "--mount", "--pid", "--cgroup", "--fork", "--kill-child", "testdata/package/boot.sh", folder)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -206,6 +207,14 @@ func (s *service) replay() {
 	deliver("next")
 }
 
+// slowdown divides the rates of the streams on an emulated CPU.
+func slowdown() int {
+	if os.Getenv(guestEnv) != "" {
+		return 20
+	}
+	return 1
+}
+
 // numbered is a stream of numbered messages.
 type numbered struct {
 	name string
@@ -231,7 +240,7 @@ func (n *numbered) got(i uint32) {
 
 // run sends until ctx ends. If paced, it stays within 0.4 s of the receiver, so that a busy machine overflows no queue.
 func (n *numbered) run(ctx context.Context, t *testing.T, paced bool) {
-	tick := time.NewTicker(2 * time.Millisecond)
+	tick := time.NewTicker(time.Duration(slowdown()) * 2 * time.Millisecond)
 	defer tick.Stop()
 	for next := time.Now(); ctx.Err() == nil; <-tick.C {
 		for ; next.Before(time.Now()); next = next.Add(time.Second / time.Duration(n.rate)) {
@@ -249,7 +258,7 @@ func (n *numbered) run(ctx context.Context, t *testing.T, paced bool) {
 func (s *service) datagrams(from, to string, port int) *numbered {
 	at := func(name string) string { return net.JoinHostPort(serviceContainers[name], strconv.Itoa(port)) }
 	out, in := s.dial(from, port, at(to)), s.dial(to, port, at(from))
-	n := &numbered{name: from + " to " + to, rate: 2000, seen: map[uint32]int{}}
+	n := &numbered{name: from + " to " + to, rate: 2000 / slowdown(), seen: map[uint32]int{}}
 	n.send = func(i uint32) error {
 		_, err := out.Write(binary.BigEndian.AppendUint32(make([]byte, 96), i))
 		return err
@@ -267,7 +276,7 @@ func (s *service) datagrams(from, to string, port int) *numbered {
 // queries asks for a name from the container plain1. Each query is sent once.
 func (s *service) queries(name string) *numbered {
 	c := s.dial("plain1", 0, "169.254.53.53:53")
-	n := &numbered{name: "DNS for " + name, rate: 100, seen: map[uint32]int{}}
+	n := &numbered{name: "DNS for " + name, rate: 100 / slowdown(), seen: map[uint32]int{}}
 	n.send = func(i uint32) error {
 		b, err := (&dnsmessage.Message{
 			Header:    dnsmessage.Header{ID: uint16(i)},
@@ -309,7 +318,7 @@ func (s *service) restarts(count int, paced bool, more ...*numbered) {
 		sending.Go(func() { n.run(ctx, t, paced) })
 	}
 	sending.Go(func() {
-		for ; ctx.Err() == nil; time.Sleep(5 * time.Millisecond) {
+		for ; ctx.Err() == nil; time.Sleep(time.Duration(slowdown()) * 5 * time.Millisecond) {
 			if l, err := net.Listen("tcp4", ":8080"); err == nil {
 				t.Error("the published port was free")
 				l.Close()

@@ -15,6 +15,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/overlayd/metrics"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/internal/policy/coverage"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/hostnet"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
@@ -56,6 +57,7 @@ func (sample) Health() (controlplane.Health, bool) {
 	return controlplane.Health{Manager: true}, true
 }
 func (sample) DNSRefusals() map[string]uint64 { return map[string]uint64{"busy": 0} }
+func (sample) PolicyGaps() []coverage.Gap     { return []coverage.Gap{{Kind: coverage.OtherNetwork}} }
 func (sample) Tracking() hostnet.Tracking     { return hostnet.Tracking{Limit: 1} }
 
 func TestReferenceMetrics(t *testing.T) {

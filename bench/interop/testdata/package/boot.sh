@@ -12,8 +12,11 @@ mount -t proc proc "$root/proc"
 mount -t sysfs -o ro sysfs "$root/sys" # which tells udev and its like that the devices are not theirs
 mount -t tmpfs none "$root/sys/fs/cgroup"
 mkdir "$root/sys/fs/cgroup/systemd" "$root/sys/fs/cgroup/unified"
-mount -t cgroup -o none,name=systemd none "$root/sys/fs/cgroup/systemd"
-mount -t cgroup2 none "$root/sys/fs/cgroup/unified"
+if mount -t cgroup -o none,name=systemd none "$root/sys/fs/cgroup/systemd" 2>/dev/null; then
+	mount -t cgroup2 none "$root/sys/fs/cgroup/unified"
+else # this machine has only cgroup v2, and a cgroup namespace cannot create another hierarchy
+	mount -t cgroup2 none "$root/sys/fs/cgroup"
+fi
 mount --rbind /dev "$root/dev"
 mount -t tmpfs none "$root/run"
 mount -t tmpfs none "$root/tmp"
