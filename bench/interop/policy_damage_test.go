@@ -58,7 +58,7 @@ func fillDisk(t *testing.T, dir string) (free func()) {
 	return func() { linktest.Must(t, os.Remove(path)) }
 }
 
-// guarded is a worker with one protection of each kind. All of them were added while its disk was full.
+// guarded is a worker with one protection of each kind. All but the allowed underlay were added while its disk was full.
 type guarded struct {
 	*policed
 	manager, worker *member
@@ -116,11 +116,15 @@ func newGuarded(t *testing.T) *guarded {
 	g.await(t, "with a full disk", slices.Concat(g.allowed, g.denied))
 	awaitShell(t, g.worker.host, encryptedRoutes, "10.44.0.0/24")
 	free()
-	g.worker.sh("node update --underlay eth0")
+	shell(t, g.worker.host, "ip link add spare0 type veth")
+	g.worker.sh("node update --underlay eth0,spare0")
 	return g
 }
 
-const encryptedRoutes = "ip route show table all"
+const (
+	encryptedRoutes   = "ip route show table all"
+	operatorsUnderlay = `allowed +eth0, spare0` // a new record would lack the second
+)
 
 // keepRuntime gives all later daemons of a host one runtime directory, as a service manager does.
 func (m *member) keepRuntime() {
@@ -171,7 +175,7 @@ func TestDamagedState(t *testing.T) {
 	g.older.restore(t, g.worker.dir)
 	g.worker.start()
 	g.recovers(t, "after a full disk")
-	g.worker.prints(`eth0`, "status")
+	g.worker.prints(operatorsUnderlay, "status")
 	g.worker.daemon.terminate(t)
 	current := readFiles(t, g.worker.dir)
 	runtime := readFiles(t, g.worker.runtime)
@@ -221,14 +225,19 @@ func TestDamagedState(t *testing.T) {
 			g.recovers(t, when, causes...)
 			g.holds(t, when)
 			if len(causes) == 0 {
-				shell(t, g.worker.host, `grep -q '"eth0"' `+g.worker.socket+".underlay.json")
+				g.worker.prints(operatorsUnderlay, "status")
 			}
 			g.worker.daemon.terminate(t)
 			free()
-			if len(causes) > 0 { // the fast path may have ended, and the next case needs it while no manager runs
-				current.restore(t, g.worker.dir)
+			if len(causes) > 0 { // the operator restores the file
+				if d.file == "" {
+					current.restore(t, g.worker.dir)
+				} else {
+					linktest.Must(t, os.WriteFile(path, current[d.file], 0o600))
+				}
 				g.worker.start()
-				g.recovers(t, "after the repair")
+				g.recovers(t, when+", and repaired")
+				g.worker.prints(operatorsUnderlay, "status")
 				g.worker.daemon.terminate(t)
 			}
 		}

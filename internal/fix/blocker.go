@@ -27,6 +27,16 @@ type Blocker struct {
 // OwnRule is the fix for a drop by one of overlayd's own rules.
 const OwnRule = "overlayd maintains that rule, and would undo a change: if the drop is not intended, change the network or its policies"
 
+// StayApart is the fix for a drop between two containers on docker_gwbridge.
+const StayApart = "Docker keeps the containers on docker_gwbridge apart (enable_icc=false), and no network policy covers that bridge: " +
+	"connect to the server's address on a network that both share"
+
+// MustStayApart reports whether a packet goes from one container to another on docker_gwbridge. Accepting it would join their networks.
+func MustStayApart(p *firewall.Packet) bool {
+	const bridge = "docker_gwbridge"
+	return p.In == bridge && p.Out == bridge && !p.DNAT
+}
+
 // IsOwn reports whether overlayd maintains a chain. An accept there would bypass its isolation or a network policy.
 func IsOwn(table, chain string) bool {
 	return strings.HasPrefix(table, "overlayd") || strings.HasPrefix(chain, "OVERLAYD-")

@@ -76,6 +76,9 @@ func (a *Agent) saveApplied() {
 // noteUpdate records the last update of the view before the kernel gets it. a.mu is held.
 func (a *Agent) noteUpdate() {
 	v := &a.view
+	if v.self == "" && a.vtep == nil { // it has not left a cluster just now, and a lost node.json may come back
+		return
+	}
 	if a.applied.Node != v.self {
 		a.applied = Applied{Node: v.self, Boot: a.Table.Host.Boot, ExpectLabels: a.Policies.expect}
 	}

@@ -66,14 +66,15 @@ type Tracker struct {
 
 	changing sync.Mutex // held from Choose until the Change ends
 
-	mu      sync.Mutex
-	record  *record // nil outside a cluster
-	joining *record // becomes the record of the next membership
-	store   *store
-	pins    pins
-	scope   *route.Scope
-	devices []*device    // of the last snapshot
-	nodes   []netip.Addr // membership.others at that time
+	mu       sync.Mutex
+	record   *record // nil outside a cluster
+	joining  *record // becomes the record of the next membership
+	store    *store
+	recorded bool // this process has had a record
+	pins     pins
+	scope    *route.Scope
+	devices  []*device    // of the last snapshot
+	nodes    []netip.Addr // membership.others at that time
 }
 
 // New loads the record. Call Refresh before any traffic is sent, and then Run.
@@ -276,7 +277,9 @@ func (t *Tracker) save() error {
 	if r == nil {
 		r = t.joining // a crash must not lose the operator's list
 	}
-	if t.cfg.Cluster == nil {
+	// Only leaving a cluster removes the record. A start without a membership does not, because a lost node.json may come back.
+	t.recorded = t.recorded || r != nil
+	if t.cfg.Cluster == nil || !t.recorded {
 		return nil
 	}
 	if err := t.store.save(r); err != nil {

@@ -60,15 +60,15 @@ func firewallDrop(c *scene) {
 		if v.unsure {
 			problem = "the firewall dropped " + c.packets(b) + ", probably because of " + strings.TrimSuffix(who, ",")
 		}
+		first, _ := c.packet(b[0])
 		switch {
 		case v.invalid:
 			problem += "; they are invalid for conntrack"
 			remedy = "check that both directions of the connection pass here; if they do, " + c.sysctl("net.netfilter.nf_conntrack_tcp_be_liberal", 1)
 		case tooBigMessage(b[0]):
 			problem, effect = problem+sayTooBig, "senders do not learn the path MTU, so large transfers hang"
-		case c.staysApart(b[0]) && weight != "":
-			weight = api.WeightRisk
-			remedy = "Docker keeps the containers on " + gatewayBridge + " apart (enable_icc=false), and no network policy covers that bridge: connect to the server's address on a network that both share"
+		case fix.MustStayApart(&first) && weight != "":
+			weight, remedy = api.WeightRisk, fix.StayApart
 		case c.bypassesPolicy(b) && weight != "":
 			weight = api.WeightRisk
 			remedy = "a network policy protects the container and does not cover this interface, so the rule keeps a way around it closed: connect on overlayd's network, and let the policy allow that"
@@ -81,15 +81,6 @@ func firewallDrop(c *scene) {
 		}
 		c.add(weight, check, b, problem, effect, remedy)
 	}
-}
-
-// gatewayBridge connects the containers of all of Docker's overlay networks to their host.
-const gatewayBridge = "docker_gwbridge"
-
-// staysApart reports whether a packet was for another container on docker_gwbridge. Accepting it would join their networks.
-func (c *scene) staysApart(d *facts.KernelDrop) bool {
-	p, _ := c.packet(d)
-	return c.host && p.In == gatewayBridge && p.Out == gatewayBridge && !p.DNAT
 }
 
 // bypassesPolicy reports whether a new connection of a container with a network policy was dropped on an interface without policies.

@@ -28,7 +28,7 @@ func TestFirewallDrop(t *testing.T) {
 		row{"a network policy", func(s snap) { by(s, "forward_policy") }, "risk firewall_drop", "network policy"},
 		row{"between containers on docker_gwbridge", func(s snap) {
 			by(s, "forward_port").Route = cni0
-			s.Host.Link(cni0).Name = gatewayBridge
+			s.Host.Link(cni0).Name = "docker_gwbridge"
 		}, "risk masquerade_missing, risk firewall_drop", "enable_icc=false"},
 		row{"around a network policy", func(s snap) {
 			by(s, "forward_port")

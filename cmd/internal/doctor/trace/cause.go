@@ -196,7 +196,7 @@ func (s *scene) onEntry() *overlaydv1.Step {
 
 // rule returns the step for a drop by the firewall.
 func (s *scene) rule(r firewall.Result) *overlaydv1.Step {
-	steps := verdict.Filtered(firewall.Handshake{Request: firewall.Result{Dropped: true, Rule: r.Rule}}, nil, s.place.command)
+	steps := verdict.Filtered(firewall.Handshake{Request: firewall.Result{Dropped: true, Rule: r.Rule, Packet: r.Packet}}, nil, s.place.command)
 	step := steps[0]
 	if step.Decision = "its firewall drops " + s.what; !r.Dropped {
 		step.Reason = "probably " + step.Reason

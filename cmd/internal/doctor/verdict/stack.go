@@ -38,8 +38,11 @@ func Filtered(h firewall.Handshake, opaque []string, command func(string) string
 			why += ", with the comment " + printable.Quote(r.Rule.Comment)
 		}
 		s := Drops("firewall", "its firewall drops "+what, why, fmt.Sprintf("accept the connection ahead of that: see `%s`", command(r.Rule.List())))
-		if r.Rule.Base != nil && fix.IsOwn(r.Rule.Base.Table.Name, r.Rule.Chain) {
+		switch {
+		case r.Rule.Base != nil && fix.IsOwn(r.Rule.Base.Table.Name, r.Rule.Chain):
 			s.Remedy = fix.OwnRule
+		case fix.MustStayApart(&r.Packet):
+			s.Remedy = fix.StayApart
 		}
 		if r.Unsure {
 			s.Check, s.Outcome, s.Decision, s.Reason = CheckDoubt, api.OutcomeUnknown, "its firewall may drop "+what, "that depends on "+why
