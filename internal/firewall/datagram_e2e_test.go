@@ -278,7 +278,7 @@ func TestCertainResultsOfPairs(t *testing.T) {
 		"the direction without an entry":   untracked + chain("read", 0, "ct direction original accept; drop"),
 		"a copy of a missing ct mark":      untracked + chain("read", 0, "meta mark set ct mark accept; drop"),
 		"a copy of a missing socket":       chain("read", 0, "meta mark set meta cgroup accept; drop"),
-		"a copy beyond the datagram's end": chain("read", 0, "meta mark set @th,4000,32 accept; drop"),
+		"a copy beyond the datagram's end": chain("read", 0, "meta mark set @th,2000,32 accept; drop"),
 	} {
 		t.Run(name, func(t *testing.T) {
 			tr, random := newTrial(t, in, ipv4), rand.New(rand.NewPCG(1, 1))
