@@ -53,7 +53,7 @@ With --cluster it lists the counts of all nodes, without the frames.`,
 			if cluster {
 				req := &overlaydv1.ListDropsRequest{Network: network, Cluster: true}
 				return request(cmd, a, callTimeout, (*api.Client).ListDrops, req, func(res *overlaydv1.ListDropsResponse) error {
-					if len(res.Nodes) == 0 {
+					if res.Cluster == nil {
 						return errClusterIgnored
 					}
 					return orData(a, a.printClusterDrops)(res)
@@ -101,19 +101,19 @@ func (a *app) printClusterDrops(res *overlaydv1.ListDropsResponse) error {
 		return cmp.Or(cmp.Compare(x.Reason, y.Reason), cmp.Compare(y.Count, x.Count))
 	})
 	t := a.newTable(left("REASON"), left("NODE"), left("NETWORK"), right("COUNT"), left("LAST"))
-	t.none = "Nothing was dropped on " + plural(uint64(len(res.Nodes)), "node") + "."
+	t.none = "Nothing was dropped on " + plural(uint64(len(res.Cluster.Nodes)), "node") + "."
 	for i, d := range drops {
 		last := ""
 		if d.LastTime != nil {
 			last = ago(a.now(), d.LastTime.AsTime())
 		}
-		t.add(d.Reason, d.Node, d.Network, count(d.Count), last)
+		t.add(d.Reason, d.GetNode(), d.Network, count(d.Count), last)
 		if i == len(drops)-1 || drops[i+1].Reason != d.Reason {
 			t.note(d.Help)
 		}
 	}
 	err := t.flush()
-	a.printMissing("drops", res.Missing)
+	a.printMissing("drops", res.Cluster.Missing)
 	return err
 }
 

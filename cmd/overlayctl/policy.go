@@ -210,7 +210,7 @@ With --cluster it lists the 500 most frequent denials of each other node too.`,
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return request(cmd, a, callTimeout, (*api.Client).ListDenials, req, func(res *overlaydv1.ListDenialsResponse) error {
-				if req.Cluster && len(res.Nodes) == 0 {
+				if req.Cluster && res.Cluster == nil {
 					return errClusterIgnored
 				}
 				return orData(a, a.printDenials)(res)
@@ -224,12 +224,12 @@ With --cluster it lists the 500 most frequent denials of each other node too.`,
 }
 
 func (a *app) printDenials(res *overlaydv1.ListDenialsResponse) error {
-	cluster := len(res.Nodes) > 0
+	cluster := res.Cluster != nil
 	columns := []column{left("NETWORK"), left("FROM"), left("TO"), left("PORT"), left("VERDICT"), right("PACKETS"), left("ISOLATED BY")}
 	none := "No denials on this host."
 	if cluster {
 		columns = slices.Insert(columns, 0, left("NODE"))
-		none = "No denials on " + plural(uint64(len(res.Nodes)), "node") + "."
+		none = "No denials on " + plural(uint64(len(res.Cluster.Nodes)), "node") + "."
 	}
 	t := a.newTable(columns...)
 	t.none = none
@@ -240,14 +240,14 @@ func (a *app) printDenials(res *overlaydv1.ListDenialsResponse) error {
 		}
 		cells := []string{d.Network, cmp.Or(d.SourceName, d.Source), cmp.Or(d.DestinationName, d.Destination), d.Port, verdict, count(d.Packets), strings.Join(d.Policies, ", ")}
 		if cluster {
-			cells = slices.Insert(cells, 0, d.Node)
+			cells = slices.Insert(cells, 0, d.GetNode())
 		}
 		t.add(cells...)
 	}
 	if err := t.flush(); err != nil {
 		return err
 	}
-	a.printMissing("denials", res.Missing)
+	a.printMissing("denials", res.Cluster.GetMissing())
 	var warnings []string
 	switch {
 	case res.Incomplete && cluster:
@@ -255,7 +255,7 @@ func (a *app) printDenials(res *overlaydv1.ListDenialsResponse) error {
 	case res.Incomplete:
 		warnings = append(warnings, "the kernel's record may be full, so newer kinds of packets may be missing: `overlayctl drops` counts all denials")
 	}
-	if res.Withheld {
+	if res.Cluster.GetWithheld() {
 		warnings = append(warnings, "a worker does not see other nodes' denials on encrypted networks: run this command on a manager")
 	}
 	return a.warn(warnings)

@@ -39,16 +39,16 @@ func (n *node) ClusterDrops(ctx context.Context, network string) (*overlaydv1.Li
 		return nil, api.ErrNotMember()
 	}
 	own := &peerv1.GetFiguresResponse{Drops: &overlaydv1.ListDropsResponse{Drops: n.Drops()}}
-	out := new(overlaydv1.ListDropsResponse)
+	out := &overlaydv1.ListDropsResponse{Cluster: new(overlaydv1.AskedNodes)}
 	for _, l := range append(listings, controlplane.Listing{Node: n.member.cp.Tables().Node(n.member.id()), Answer: own}) {
 		if l.Answer.GetDrops() == nil {
-			out.Missing = append(out.Missing, l.Missing())
+			out.Cluster.Missing = append(out.Cluster.Missing, l.Missing())
 			continue
 		}
-		out.Nodes = append(out.Nodes, l.Node.GetName())
+		out.Cluster.Nodes = append(out.Cluster.Nodes, l.Node.GetName())
 		for _, d := range l.Answer.Drops.Drops {
 			if network == "" || d.Network == network {
-				d.Node = l.Node.GetName() // do not trust the reported name
+				d.Node = new(l.Node.GetName()) // do not trust the reported name
 				out.Drops = append(out.Drops, d)
 			}
 		}

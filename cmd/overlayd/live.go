@@ -82,7 +82,7 @@ func (n *node) flows(ctx context.Context) (out []*overlaydv1.Flow) {
 // deniedFlows returns what network policy denies on this host. The kernel drops those packets, so the samples do not show that.
 func (n *node) deniedFlows(ctx context.Context) (out []*overlaydv1.Flow) {
 	networks := n.member.cp.Tables().Networks()
-	for _, d := range n.member.policies.DenialsForPeer(ctx).Denials {
+	for _, d := range n.member.policies.DenialsForPeer(ctx).GetList().GetDenials() {
 		isolated := d.Destination
 		if d.Direction == policy.Egress.String() {
 			isolated = d.Source

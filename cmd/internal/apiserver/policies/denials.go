@@ -23,60 +23,64 @@ const maxSentDenials = 500
 
 // ListDenials reads the kernel's records, on this node or on all.
 func (s *Service) ListDenials(ctx context.Context, req *overlaydv1.ListDenialsRequest) (*overlaydv1.ListDenialsResponse, error) {
-	res, err := s.denials(false)
+	own, err := s.denials(false)
 	if err != nil || !req.Cluster {
-		return res, err
+		return own.GetList(), err
 	}
 	listings, err := s.Cluster.Listings(ctx, &peerv1.GetFiguresRequest{Denials: true})
 	if err != nil {
 		return nil, convert.APIError(err)
 	}
 	self, _ := s.Cluster.Self()
-	own := controlplane.Listing{Node: s.Cluster.Tables().Node(self), Answer: &peerv1.GetFiguresResponse{Denials: res}}
-	all := new(overlaydv1.ListDenialsResponse)
-	for _, l := range append(listings, own) {
-		answer := l.Answer.GetDenials()
+	listings = append(listings, controlplane.Listing{Node: s.Cluster.Tables().Node(self), Answer: &peerv1.GetFiguresResponse{Denials: own}})
+	asked := new(overlaydv1.AskedNodes)
+	all := &overlaydv1.ListDenialsResponse{Cluster: asked}
+	for _, l := range listings {
+		name, answer := l.Node.GetName(), l.Answer.GetDenials()
 		switch {
 		case answer == nil:
-			all.Missing = append(all.Missing, l.Missing())
+			asked.Missing = append(asked.Missing, l.Missing())
 			continue
-		case len(answer.Missing) > 0:
-			all.Missing = append(all.Missing, &overlaydv1.MissingNode{Node: l.Node.GetName(), Reason: answer.Missing[0].Reason})
+		case answer.List == nil:
+			asked.Missing = append(asked.Missing, &overlaydv1.MissingNode{Node: name, Reason: "it cannot read them: " + answer.Error})
 			continue
 		}
-		for _, d := range answer.Denials {
-			d.Node = l.Node.GetName() // do not trust the reported name
+		for _, d := range answer.List.Denials {
+			d.Node = &name // do not trust the reported name
 		}
-		all.Nodes, all.Denials = append(all.Nodes, l.Node.GetName()), append(all.Denials, answer.Denials...)
-		all.Incomplete, all.Withheld = all.Incomplete || answer.Incomplete, all.Withheld || answer.Withheld
+		all.Denials = append(all.Denials, answer.List.Denials...)
+		all.Incomplete = all.Incomplete || answer.List.Incomplete
+		asked.Nodes = append(asked.Nodes, name)
+		asked.Withheld = asked.Withheld || answer.Withheld
 	}
 	sortDenials(all.Denials)
 	return all, nil
 }
 
-// DenialsForPeer returns the most frequent denials. A worker gets none of encrypted networks. A failure is the one entry of Missing.
-func (s *Service) DenialsForPeer(ctx context.Context) *overlaydv1.ListDenialsResponse {
+// DenialsForPeer returns the most frequent denials. A worker gets none of encrypted networks.
+func (s *Service) DenialsForPeer(ctx context.Context) *peerv1.DenialsStatus {
 	_, worker := s.Cluster.CallingWorker(ctx)
-	res, err := s.denials(worker)
+	status, err := s.denials(worker)
 	if err != nil {
-		return &overlaydv1.ListDenialsResponse{Missing: []*overlaydv1.MissingNode{{Reason: "it cannot read them: " + convert.ErrorText(err)}}}
+		return &peerv1.DenialsStatus{Error: convert.ErrorText(err)}
 	}
-	if len(res.Denials) > maxSentDenials {
-		res.Denials, res.Incomplete = res.Denials[:maxSentDenials], true
+	if list := status.List; len(list.Denials) > maxSentDenials {
+		list.Denials, list.Incomplete = list.Denials[:maxSentDenials], true
 	}
-	return res
+	return status
 }
 
 // denials returns those of this host.
-func (s *Service) denials(withholdEncrypted bool) (*overlaydv1.ListDenialsResponse, error) {
+func (s *Service) denials(withholdEncrypted bool) (*peerv1.DenialsStatus, error) {
 	res := new(overlaydv1.ListDenialsResponse)
+	status := &peerv1.DenialsStatus{List: res}
 	networks, policed := s.Cluster.Tables().Networks(), s.Agent.Policies.Networks()
 	for _, n := range networks {
 		if !policed[n.Id] {
 			continue
 		}
 		if withholdEncrypted && n.Encrypted {
-			res.Withheld = true
+			status.Withheld = true
 			continue
 		}
 		all, err := s.Agent.Policies.Denials(n)
@@ -87,7 +91,7 @@ func (s *Service) denials(withholdEncrypted bool) (*overlaydv1.ListDenialsRespon
 	}
 	podsAreWithheld := withholdEncrypted && slices.ContainsFunc(networks, (*statev1.Network).GetEncrypted)
 	if w := s.Pods.World(); w != nil && podsAreWithheld {
-		res.Withheld = true
+		status.Withheld = true
 	} else if w != nil {
 		all, err := ruleset.ReadDenials()
 		if err != nil {
@@ -96,7 +100,7 @@ func (s *Service) denials(withholdEncrypted bool) (*overlaydv1.ListDenialsRespon
 		addDenials(res, all, w, netpolicy.Kubernetes, "")
 	}
 	sortDenials(res.Denials)
-	return res, nil
+	return status, nil
 }
 
 func sortDenials(all []*overlaydv1.Denial) {

@@ -2397,8 +2397,7 @@ func (x *ListDropsRequest) GetCluster() bool {
 type ListDropsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Drops         []*Drop                `protobuf:"bytes,1,rep,name=drops,proto3" json:"drops,omitempty"`
-	Nodes         []string               `protobuf:"bytes,2,rep,name=nodes,proto3" json:"nodes,omitempty"` // with cluster: the names of those that have answered
-	Missing       []*MissingNode         `protobuf:"bytes,3,rep,name=missing,proto3" json:"missing,omitempty"`
+	Cluster       *AskedNodes            `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"` // if requested
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2440,18 +2439,72 @@ func (x *ListDropsResponse) GetDrops() []*Drop {
 	return nil
 }
 
-func (x *ListDropsResponse) GetNodes() []string {
+func (x *ListDropsResponse) GetCluster() *AskedNodes {
+	if x != nil {
+		return x.Cluster
+	}
+	return nil
+}
+
+// AskedNodes says which nodes a list of the cluster covers.
+type AskedNodes struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Nodes         []string               `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"` // the names of those that have answered
+	Missing       []*MissingNode         `protobuf:"bytes,2,rep,name=missing,proto3" json:"missing,omitempty"`
+	Withheld      bool                   `protobuf:"varint,3,opt,name=withheld,proto3" json:"withheld,omitempty"` // other nodes have left out encrypted networks, because this one is a worker
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AskedNodes) Reset() {
+	*x = AskedNodes{}
+	mi := &file_overlayd_v1_node_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AskedNodes) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AskedNodes) ProtoMessage() {}
+
+func (x *AskedNodes) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_v1_node_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AskedNodes.ProtoReflect.Descriptor instead.
+func (*AskedNodes) Descriptor() ([]byte, []int) {
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *AskedNodes) GetNodes() []string {
 	if x != nil {
 		return x.Nodes
 	}
 	return nil
 }
 
-func (x *ListDropsResponse) GetMissing() []*MissingNode {
+func (x *AskedNodes) GetMissing() []*MissingNode {
 	if x != nil {
 		return x.Missing
 	}
 	return nil
+}
+
+func (x *AskedNodes) GetWithheld() bool {
+	if x != nil {
+		return x.Withheld
+	}
+	return false
 }
 
 // Drop is the count for one drop reason in one network.
@@ -2463,14 +2516,14 @@ type Drop struct {
 	Count         uint64                 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`                            // frames
 	LastTime      *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=last_time,json=lastTime,proto3" json:"last_time,omitempty"`       // time of the last drop; absent if unknown
 	LastSample    *DropSample            `protobuf:"bytes,6,opt,name=last_sample,json=lastSample,proto3" json:"last_sample,omitempty"` // absent if no sample is still buffered
-	Node          string                 `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"`                               // with cluster: the name of the node
+	Node          *string                `protobuf:"bytes,7,opt,name=node,proto3,oneof" json:"node,omitempty"`                         // with cluster: the name of the node
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Drop) Reset() {
 	*x = Drop{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[31]
+	mi := &file_overlayd_v1_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2482,7 +2535,7 @@ func (x *Drop) String() string {
 func (*Drop) ProtoMessage() {}
 
 func (x *Drop) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[31]
+	mi := &file_overlayd_v1_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2495,7 +2548,7 @@ func (x *Drop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drop.ProtoReflect.Descriptor instead.
 func (*Drop) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{31}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Drop) GetNetwork() string {
@@ -2541,8 +2594,8 @@ func (x *Drop) GetLastSample() *DropSample {
 }
 
 func (x *Drop) GetNode() string {
-	if x != nil {
-		return x.Node
+	if x != nil && x.Node != nil {
+		return *x.Node
 	}
 	return ""
 }
@@ -2565,7 +2618,7 @@ type DropSample struct {
 
 func (x *DropSample) Reset() {
 	*x = DropSample{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[32]
+	mi := &file_overlayd_v1_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2577,7 +2630,7 @@ func (x *DropSample) String() string {
 func (*DropSample) ProtoMessage() {}
 
 func (x *DropSample) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[32]
+	mi := &file_overlayd_v1_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2590,7 +2643,7 @@ func (x *DropSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropSample.ProtoReflect.Descriptor instead.
 func (*DropSample) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{32}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *DropSample) GetSeq() uint64 {
@@ -2666,7 +2719,7 @@ type WatchDropsRequest struct {
 
 func (x *WatchDropsRequest) Reset() {
 	*x = WatchDropsRequest{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[33]
+	mi := &file_overlayd_v1_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2678,7 +2731,7 @@ func (x *WatchDropsRequest) String() string {
 func (*WatchDropsRequest) ProtoMessage() {}
 
 func (x *WatchDropsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[33]
+	mi := &file_overlayd_v1_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2691,7 +2744,7 @@ func (x *WatchDropsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchDropsRequest.ProtoReflect.Descriptor instead.
 func (*WatchDropsRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{33}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *WatchDropsRequest) GetNetwork() string {
@@ -2718,7 +2771,7 @@ type WatchDropsResponse struct {
 
 func (x *WatchDropsResponse) Reset() {
 	*x = WatchDropsResponse{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[34]
+	mi := &file_overlayd_v1_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2730,7 +2783,7 @@ func (x *WatchDropsResponse) String() string {
 func (*WatchDropsResponse) ProtoMessage() {}
 
 func (x *WatchDropsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[34]
+	mi := &file_overlayd_v1_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2743,7 +2796,7 @@ func (x *WatchDropsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchDropsResponse.ProtoReflect.Descriptor instead.
 func (*WatchDropsResponse) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{34}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *WatchDropsResponse) GetSamples() []*DropSample {
@@ -2996,11 +3049,15 @@ const file_overlayd_v1_node_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"F\n" +
 	"\x10ListDropsRequest\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x18\n" +
-	"\acluster\x18\x02 \x01(\bR\acluster\"\x86\x01\n" +
+	"\acluster\x18\x02 \x01(\bR\acluster\"o\n" +
 	"\x11ListDropsResponse\x12'\n" +
-	"\x05drops\x18\x01 \x03(\v2\x11.overlayd.v1.DropR\x05drops\x12\x14\n" +
-	"\x05nodes\x18\x02 \x03(\tR\x05nodes\x122\n" +
-	"\amissing\x18\x03 \x03(\v2\x18.overlayd.v1.MissingNodeR\amissing\"\xe9\x01\n" +
+	"\x05drops\x18\x01 \x03(\v2\x11.overlayd.v1.DropR\x05drops\x121\n" +
+	"\acluster\x18\x02 \x01(\v2\x17.overlayd.v1.AskedNodesR\acluster\"r\n" +
+	"\n" +
+	"AskedNodes\x12\x14\n" +
+	"\x05nodes\x18\x01 \x03(\tR\x05nodes\x122\n" +
+	"\amissing\x18\x02 \x03(\v2\x18.overlayd.v1.MissingNodeR\amissing\x12\x1a\n" +
+	"\bwithheld\x18\x03 \x01(\bR\bwithheld\"\xf7\x01\n" +
 	"\x04Drop\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x12\n" +
@@ -3008,8 +3065,9 @@ const file_overlayd_v1_node_proto_rawDesc = "" +
 	"\x05count\x18\x04 \x01(\x04R\x05count\x127\n" +
 	"\tlast_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\blastTime\x128\n" +
 	"\vlast_sample\x18\x06 \x01(\v2\x17.overlayd.v1.DropSampleR\n" +
-	"lastSample\x12\x12\n" +
-	"\x04node\x18\a \x01(\tR\x04node\"\xee\x01\n" +
+	"lastSample\x12\x17\n" +
+	"\x04node\x18\a \x01(\tH\x00R\x04node\x88\x01\x01B\a\n" +
+	"\x05_node\"\xee\x01\n" +
 	"\n" +
 	"DropSample\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12.\n" +
@@ -3051,7 +3109,7 @@ func file_overlayd_v1_node_proto_rawDescGZIP() []byte {
 	return file_overlayd_v1_node_proto_rawDescData
 }
 
-var file_overlayd_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_overlayd_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_overlayd_v1_node_proto_goTypes = []any{
 	(*GetVersionRequest)(nil),     // 0: overlayd.v1.GetVersionRequest
 	(*GetVersionResponse)(nil),    // 1: overlayd.v1.GetVersionResponse
@@ -3084,28 +3142,29 @@ var file_overlayd_v1_node_proto_goTypes = []any{
 	(*Probes)(nil),                // 28: overlayd.v1.Probes
 	(*ListDropsRequest)(nil),      // 29: overlayd.v1.ListDropsRequest
 	(*ListDropsResponse)(nil),     // 30: overlayd.v1.ListDropsResponse
-	(*Drop)(nil),                  // 31: overlayd.v1.Drop
-	(*DropSample)(nil),            // 32: overlayd.v1.DropSample
-	(*WatchDropsRequest)(nil),     // 33: overlayd.v1.WatchDropsRequest
-	(*WatchDropsResponse)(nil),    // 34: overlayd.v1.WatchDropsResponse
-	nil,                           // 35: overlayd.v1.Underlay.DropsByReasonEntry
-	nil,                           // 36: overlayd.v1.Counters.DropsByReasonEntry
-	nil,                           // 37: overlayd.v1.Probes.IgnoredByReasonEntry
-	nil,                           // 38: overlayd.v1.Probes.HintsIgnoredByReasonEntry
-	(*timestamppb.Timestamp)(nil), // 39: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 40: google.protobuf.Duration
-	(*MissingNode)(nil),           // 41: overlayd.v1.MissingNode
+	(*AskedNodes)(nil),            // 31: overlayd.v1.AskedNodes
+	(*Drop)(nil),                  // 32: overlayd.v1.Drop
+	(*DropSample)(nil),            // 33: overlayd.v1.DropSample
+	(*WatchDropsRequest)(nil),     // 34: overlayd.v1.WatchDropsRequest
+	(*WatchDropsResponse)(nil),    // 35: overlayd.v1.WatchDropsResponse
+	nil,                           // 36: overlayd.v1.Underlay.DropsByReasonEntry
+	nil,                           // 37: overlayd.v1.Counters.DropsByReasonEntry
+	nil,                           // 38: overlayd.v1.Probes.IgnoredByReasonEntry
+	nil,                           // 39: overlayd.v1.Probes.HintsIgnoredByReasonEntry
+	(*timestamppb.Timestamp)(nil), // 40: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 41: google.protobuf.Duration
+	(*MissingNode)(nil),           // 42: overlayd.v1.MissingNode
 }
 var file_overlayd_v1_node_proto_depIdxs = []int32{
 	2,  // 0: overlayd.v1.GetVersionResponse.version:type_name -> overlayd.v1.Version
 	5,  // 1: overlayd.v1.GetStatusResponse.status:type_name -> overlayd.v1.NodeStatus
 	2,  // 2: overlayd.v1.NodeStatus.version:type_name -> overlayd.v1.Version
-	39, // 3: overlayd.v1.NodeStatus.start_time:type_name -> google.protobuf.Timestamp
+	40, // 3: overlayd.v1.NodeStatus.start_time:type_name -> google.protobuf.Timestamp
 	8,  // 4: overlayd.v1.NodeStatus.underlay:type_name -> overlayd.v1.Underlay
 	10, // 5: overlayd.v1.NodeStatus.features:type_name -> overlayd.v1.Feature
 	6,  // 6: overlayd.v1.NodeStatus.connection_tracking:type_name -> overlayd.v1.ConnectionTracking
 	7,  // 7: overlayd.v1.NodeStatus.bridges:type_name -> overlayd.v1.Bridge
-	35, // 8: overlayd.v1.Underlay.drops_by_reason:type_name -> overlayd.v1.Underlay.DropsByReasonEntry
+	36, // 8: overlayd.v1.Underlay.drops_by_reason:type_name -> overlayd.v1.Underlay.DropsByReasonEntry
 	9,  // 9: overlayd.v1.Underlay.allowed:type_name -> overlayd.v1.AllowedUnderlay
 	13, // 10: overlayd.v1.ListNetworksResponse.networks:type_name -> overlayd.v1.Network
 	15, // 11: overlayd.v1.Network.counters:type_name -> overlayd.v1.Counters
@@ -3115,51 +3174,52 @@ var file_overlayd_v1_node_proto_depIdxs = []int32{
 	14, // 15: overlayd.v1.Counters.tap_out:type_name -> overlayd.v1.Traffic
 	14, // 16: overlayd.v1.Counters.underlay_in:type_name -> overlayd.v1.Traffic
 	14, // 17: overlayd.v1.Counters.underlay_out:type_name -> overlayd.v1.Traffic
-	36, // 18: overlayd.v1.Counters.drops_by_reason:type_name -> overlayd.v1.Counters.DropsByReasonEntry
+	37, // 18: overlayd.v1.Counters.drops_by_reason:type_name -> overlayd.v1.Counters.DropsByReasonEntry
 	18, // 19: overlayd.v1.ListFDBResponse.entries:type_name -> overlayd.v1.FDBEntry
-	40, // 20: overlayd.v1.FDBEntry.age:type_name -> google.protobuf.Duration
+	41, // 20: overlayd.v1.FDBEntry.age:type_name -> google.protobuf.Duration
 	21, // 21: overlayd.v1.ListPeersResponse.peers:type_name -> overlayd.v1.Peer
-	39, // 22: overlayd.v1.Peer.last_heard:type_name -> google.protobuf.Timestamp
+	40, // 22: overlayd.v1.Peer.last_heard:type_name -> google.protobuf.Timestamp
 	23, // 23: overlayd.v1.Peer.candidates:type_name -> overlayd.v1.Candidate
 	22, // 24: overlayd.v1.Peer.loss:type_name -> overlayd.v1.PathLoss
-	40, // 25: overlayd.v1.Candidate.rtt:type_name -> google.protobuf.Duration
+	41, // 25: overlayd.v1.Candidate.rtt:type_name -> google.protobuf.Duration
 	13, // 26: overlayd.v1.ListPathsResponse.networks:type_name -> overlayd.v1.Network
 	26, // 27: overlayd.v1.ListPathsResponse.paths:type_name -> overlayd.v1.Path
 	28, // 28: overlayd.v1.ListPathsResponse.probes:type_name -> overlayd.v1.Probes
 	7,  // 29: overlayd.v1.ListPathsResponse.bridges:type_name -> overlayd.v1.Bridge
-	39, // 30: overlayd.v1.Path.learned_time:type_name -> google.protobuf.Timestamp
+	40, // 30: overlayd.v1.Path.learned_time:type_name -> google.protobuf.Timestamp
 	27, // 31: overlayd.v1.Path.overhead:type_name -> overlayd.v1.OverheadTerm
 	23, // 32: overlayd.v1.Path.candidates:type_name -> overlayd.v1.Candidate
-	39, // 33: overlayd.v1.Path.chosen_time:type_name -> google.protobuf.Timestamp
-	37, // 34: overlayd.v1.Probes.ignored_by_reason:type_name -> overlayd.v1.Probes.IgnoredByReasonEntry
-	38, // 35: overlayd.v1.Probes.hints_ignored_by_reason:type_name -> overlayd.v1.Probes.HintsIgnoredByReasonEntry
-	31, // 36: overlayd.v1.ListDropsResponse.drops:type_name -> overlayd.v1.Drop
-	41, // 37: overlayd.v1.ListDropsResponse.missing:type_name -> overlayd.v1.MissingNode
-	39, // 38: overlayd.v1.Drop.last_time:type_name -> google.protobuf.Timestamp
-	32, // 39: overlayd.v1.Drop.last_sample:type_name -> overlayd.v1.DropSample
-	39, // 40: overlayd.v1.DropSample.time:type_name -> google.protobuf.Timestamp
-	32, // 41: overlayd.v1.WatchDropsResponse.samples:type_name -> overlayd.v1.DropSample
-	0,  // 42: overlayd.v1.NodeService.GetVersion:input_type -> overlayd.v1.GetVersionRequest
-	3,  // 43: overlayd.v1.NodeService.GetStatus:input_type -> overlayd.v1.GetStatusRequest
-	11, // 44: overlayd.v1.NodeService.ListNetworks:input_type -> overlayd.v1.ListNetworksRequest
-	16, // 45: overlayd.v1.NodeService.ListFDB:input_type -> overlayd.v1.ListFDBRequest
-	19, // 46: overlayd.v1.NodeService.ListPeers:input_type -> overlayd.v1.ListPeersRequest
-	24, // 47: overlayd.v1.NodeService.ListPaths:input_type -> overlayd.v1.ListPathsRequest
-	29, // 48: overlayd.v1.NodeService.ListDrops:input_type -> overlayd.v1.ListDropsRequest
-	33, // 49: overlayd.v1.NodeService.WatchDrops:input_type -> overlayd.v1.WatchDropsRequest
-	1,  // 50: overlayd.v1.NodeService.GetVersion:output_type -> overlayd.v1.GetVersionResponse
-	4,  // 51: overlayd.v1.NodeService.GetStatus:output_type -> overlayd.v1.GetStatusResponse
-	12, // 52: overlayd.v1.NodeService.ListNetworks:output_type -> overlayd.v1.ListNetworksResponse
-	17, // 53: overlayd.v1.NodeService.ListFDB:output_type -> overlayd.v1.ListFDBResponse
-	20, // 54: overlayd.v1.NodeService.ListPeers:output_type -> overlayd.v1.ListPeersResponse
-	25, // 55: overlayd.v1.NodeService.ListPaths:output_type -> overlayd.v1.ListPathsResponse
-	30, // 56: overlayd.v1.NodeService.ListDrops:output_type -> overlayd.v1.ListDropsResponse
-	34, // 57: overlayd.v1.NodeService.WatchDrops:output_type -> overlayd.v1.WatchDropsResponse
-	50, // [50:58] is the sub-list for method output_type
-	42, // [42:50] is the sub-list for method input_type
-	42, // [42:42] is the sub-list for extension type_name
-	42, // [42:42] is the sub-list for extension extendee
-	0,  // [0:42] is the sub-list for field type_name
+	40, // 33: overlayd.v1.Path.chosen_time:type_name -> google.protobuf.Timestamp
+	38, // 34: overlayd.v1.Probes.ignored_by_reason:type_name -> overlayd.v1.Probes.IgnoredByReasonEntry
+	39, // 35: overlayd.v1.Probes.hints_ignored_by_reason:type_name -> overlayd.v1.Probes.HintsIgnoredByReasonEntry
+	32, // 36: overlayd.v1.ListDropsResponse.drops:type_name -> overlayd.v1.Drop
+	31, // 37: overlayd.v1.ListDropsResponse.cluster:type_name -> overlayd.v1.AskedNodes
+	42, // 38: overlayd.v1.AskedNodes.missing:type_name -> overlayd.v1.MissingNode
+	40, // 39: overlayd.v1.Drop.last_time:type_name -> google.protobuf.Timestamp
+	33, // 40: overlayd.v1.Drop.last_sample:type_name -> overlayd.v1.DropSample
+	40, // 41: overlayd.v1.DropSample.time:type_name -> google.protobuf.Timestamp
+	33, // 42: overlayd.v1.WatchDropsResponse.samples:type_name -> overlayd.v1.DropSample
+	0,  // 43: overlayd.v1.NodeService.GetVersion:input_type -> overlayd.v1.GetVersionRequest
+	3,  // 44: overlayd.v1.NodeService.GetStatus:input_type -> overlayd.v1.GetStatusRequest
+	11, // 45: overlayd.v1.NodeService.ListNetworks:input_type -> overlayd.v1.ListNetworksRequest
+	16, // 46: overlayd.v1.NodeService.ListFDB:input_type -> overlayd.v1.ListFDBRequest
+	19, // 47: overlayd.v1.NodeService.ListPeers:input_type -> overlayd.v1.ListPeersRequest
+	24, // 48: overlayd.v1.NodeService.ListPaths:input_type -> overlayd.v1.ListPathsRequest
+	29, // 49: overlayd.v1.NodeService.ListDrops:input_type -> overlayd.v1.ListDropsRequest
+	34, // 50: overlayd.v1.NodeService.WatchDrops:input_type -> overlayd.v1.WatchDropsRequest
+	1,  // 51: overlayd.v1.NodeService.GetVersion:output_type -> overlayd.v1.GetVersionResponse
+	4,  // 52: overlayd.v1.NodeService.GetStatus:output_type -> overlayd.v1.GetStatusResponse
+	12, // 53: overlayd.v1.NodeService.ListNetworks:output_type -> overlayd.v1.ListNetworksResponse
+	17, // 54: overlayd.v1.NodeService.ListFDB:output_type -> overlayd.v1.ListFDBResponse
+	20, // 55: overlayd.v1.NodeService.ListPeers:output_type -> overlayd.v1.ListPeersResponse
+	25, // 56: overlayd.v1.NodeService.ListPaths:output_type -> overlayd.v1.ListPathsResponse
+	30, // 57: overlayd.v1.NodeService.ListDrops:output_type -> overlayd.v1.ListDropsResponse
+	35, // 58: overlayd.v1.NodeService.WatchDrops:output_type -> overlayd.v1.WatchDropsResponse
+	51, // [51:59] is the sub-list for method output_type
+	43, // [43:51] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_overlayd_v1_node_proto_init() }
@@ -3168,13 +3228,14 @@ func file_overlayd_v1_node_proto_init() {
 		return
 	}
 	file_overlayd_v1_events_proto_init()
+	file_overlayd_v1_node_proto_msgTypes[32].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_overlayd_v1_node_proto_rawDesc), len(file_overlayd_v1_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   39,
+			NumMessages:   40,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

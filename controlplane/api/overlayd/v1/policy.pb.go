@@ -721,9 +721,7 @@ type ListDenialsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Denials       []*Denial              `protobuf:"bytes,1,rep,name=denials,proto3" json:"denials,omitempty"`        // most packets first
 	Incomplete    bool                   `protobuf:"varint,2,opt,name=incomplete,proto3" json:"incomplete,omitempty"` // the kernel's record is full, or a node has sent only its most frequent denials
-	Nodes         []string               `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`            // with cluster: the names of those that have answered
-	Missing       []*MissingNode         `protobuf:"bytes,4,rep,name=missing,proto3" json:"missing,omitempty"`
-	Withheld      bool                   `protobuf:"varint,5,opt,name=withheld,proto3" json:"withheld,omitempty"` // other nodes have left out encrypted networks, because this one is a worker
+	Cluster       *AskedNodes            `protobuf:"bytes,3,opt,name=cluster,proto3" json:"cluster,omitempty"`        // if requested
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -772,25 +770,11 @@ func (x *ListDenialsResponse) GetIncomplete() bool {
 	return false
 }
 
-func (x *ListDenialsResponse) GetNodes() []string {
+func (x *ListDenialsResponse) GetCluster() *AskedNodes {
 	if x != nil {
-		return x.Nodes
+		return x.Cluster
 	}
 	return nil
-}
-
-func (x *ListDenialsResponse) GetMissing() []*MissingNode {
-	if x != nil {
-		return x.Missing
-	}
-	return nil
-}
-
-func (x *ListDenialsResponse) GetWithheld() bool {
-	if x != nil {
-		return x.Withheld
-	}
-	return false
 }
 
 // Denial is a kind of packet that no policy allows.
@@ -806,7 +790,7 @@ type Denial struct {
 	Port            string                 `protobuf:"bytes,8,opt,name=port,proto3" json:"port,omitempty"` // such as "5432/tcp" or "icmp"
 	Packets         uint64                 `protobuf:"varint,9,opt,name=packets,proto3" json:"packets,omitempty"`
 	Policies        []string               `protobuf:"bytes,10,rep,name=policies,proto3" json:"policies,omitempty"` // that isolate the container now
-	Node            string                 `protobuf:"bytes,11,opt,name=node,proto3" json:"node,omitempty"`         // with cluster: the name of the node that has denied them
+	Node            *string                `protobuf:"bytes,11,opt,name=node,proto3,oneof" json:"node,omitempty"`   // with cluster: the name of the node that has denied them
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -912,8 +896,8 @@ func (x *Denial) GetPolicies() []string {
 }
 
 func (x *Denial) GetNode() string {
-	if x != nil {
-		return x.Node
+	if x != nil && x.Node != nil {
+		return *x.Node
 	}
 	return ""
 }
@@ -994,7 +978,7 @@ var File_overlayd_v1_policy_proto protoreflect.FileDescriptor
 
 const file_overlayd_v1_policy_proto_rawDesc = "" +
 	"\n" +
-	"\x18overlayd/v1/policy.proto\x12\voverlayd.v1\x1a\x18overlayd/v1/events.proto\"C\n" +
+	"\x18overlayd/v1/policy.proto\x12\voverlayd.v1\x1a\x16overlayd/v1/node.proto\"C\n" +
 	"\x14ApplyPoliciesRequest\x12\x12\n" +
 	"\x04file\x18\x01 \x01(\fR\x04file\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\"h\n" +
@@ -1046,15 +1030,13 @@ const file_overlayd_v1_policy_proto_rawDesc = "" +
 	"\aingress\x18\b \x03(\tR\aingress\x12\x16\n" +
 	"\x06egress\x18\t \x03(\tR\x06egress\".\n" +
 	"\x12ListDenialsRequest\x12\x18\n" +
-	"\acluster\x18\x01 \x01(\bR\acluster\"\xca\x01\n" +
+	"\acluster\x18\x01 \x01(\bR\acluster\"\x97\x01\n" +
 	"\x13ListDenialsResponse\x12-\n" +
 	"\adenials\x18\x01 \x03(\v2\x13.overlayd.v1.DenialR\adenials\x12\x1e\n" +
 	"\n" +
 	"incomplete\x18\x02 \x01(\bR\n" +
-	"incomplete\x12\x14\n" +
-	"\x05nodes\x18\x03 \x03(\tR\x05nodes\x122\n" +
-	"\amissing\x18\x04 \x03(\v2\x18.overlayd.v1.MissingNodeR\amissing\x12\x1a\n" +
-	"\bwithheld\x18\x05 \x01(\bR\bwithheld\"\xba\x02\n" +
+	"incomplete\x121\n" +
+	"\acluster\x18\x03 \x01(\v2\x17.overlayd.v1.AskedNodesR\acluster\"\xc8\x02\n" +
 	"\x06Denial\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x1c\n" +
 	"\tdirection\x18\x02 \x01(\tR\tdirection\x12\x14\n" +
@@ -1067,8 +1049,9 @@ const file_overlayd_v1_policy_proto_rawDesc = "" +
 	"\x04port\x18\b \x01(\tR\x04port\x12\x18\n" +
 	"\apackets\x18\t \x01(\x04R\apackets\x12\x1a\n" +
 	"\bpolicies\x18\n" +
-	" \x03(\tR\bpolicies\x12\x12\n" +
-	"\x04node\x18\v \x01(\tR\x04node\"\x1a\n" +
+	" \x03(\tR\bpolicies\x12\x17\n" +
+	"\x04node\x18\v \x01(\tH\x00R\x04node\x88\x01\x01B\a\n" +
+	"\x05_node\"\x1a\n" +
 	"\x18ReloadPodPoliciesRequest\"\x1b\n" +
 	"\x19ReloadPodPoliciesResponse2\xd7\x03\n" +
 	"\rPolicyService\x12V\n" +
@@ -1107,7 +1090,7 @@ var file_overlayd_v1_policy_proto_goTypes = []any{
 	(*Denial)(nil),                    // 12: overlayd.v1.Denial
 	(*ReloadPodPoliciesRequest)(nil),  // 13: overlayd.v1.ReloadPodPoliciesRequest
 	(*ReloadPodPoliciesResponse)(nil), // 14: overlayd.v1.ReloadPodPoliciesResponse
-	(*MissingNode)(nil),               // 15: overlayd.v1.MissingNode
+	(*AskedNodes)(nil),                // 15: overlayd.v1.AskedNodes
 }
 var file_overlayd_v1_policy_proto_depIdxs = []int32{
 	2,  // 0: overlayd.v1.ApplyPoliciesResponse.changes:type_name -> overlayd.v1.PolicyChange
@@ -1116,7 +1099,7 @@ var file_overlayd_v1_policy_proto_depIdxs = []int32{
 	9,  // 3: overlayd.v1.ListPoliciesResponse.policies:type_name -> overlayd.v1.Policy
 	8,  // 4: overlayd.v1.ListPoliciesResponse.gaps:type_name -> overlayd.v1.PolicyGap
 	12, // 5: overlayd.v1.ListDenialsResponse.denials:type_name -> overlayd.v1.Denial
-	15, // 6: overlayd.v1.ListDenialsResponse.missing:type_name -> overlayd.v1.MissingNode
+	15, // 6: overlayd.v1.ListDenialsResponse.cluster:type_name -> overlayd.v1.AskedNodes
 	0,  // 7: overlayd.v1.PolicyService.ApplyPolicies:input_type -> overlayd.v1.ApplyPoliciesRequest
 	4,  // 8: overlayd.v1.PolicyService.RemovePolicies:input_type -> overlayd.v1.RemovePoliciesRequest
 	6,  // 9: overlayd.v1.PolicyService.ListPolicies:input_type -> overlayd.v1.ListPoliciesRequest
@@ -1139,7 +1122,8 @@ func file_overlayd_v1_policy_proto_init() {
 	if File_overlayd_v1_policy_proto != nil {
 		return
 	}
-	file_overlayd_v1_events_proto_init()
+	file_overlayd_v1_node_proto_init()
+	file_overlayd_v1_policy_proto_msgTypes[12].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -93,11 +93,11 @@ func (x *GetFiguresRequest) GetPolicy() *PolicyRequest {
 }
 
 type GetFiguresResponse struct {
-	state         protoimpl.MessageState  `protogen:"open.v1"`
-	Figures       *v1.Figures             `protobuf:"bytes,1,opt,name=figures,proto3" json:"figures,omitempty"`
-	Drops         *v1.ListDropsResponse   `protobuf:"bytes,2,opt,name=drops,proto3" json:"drops,omitempty"` // without samples
-	Denials       *v1.ListDenialsResponse `protobuf:"bytes,3,opt,name=denials,proto3" json:"denials,omitempty"`
-	Policy        *PolicyStatus           `protobuf:"bytes,4,opt,name=policy,proto3" json:"policy,omitempty"`
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Figures       *v1.Figures            `protobuf:"bytes,1,opt,name=figures,proto3" json:"figures,omitempty"`
+	Drops         *v1.ListDropsResponse  `protobuf:"bytes,2,opt,name=drops,proto3" json:"drops,omitempty"` // without samples
+	Denials       *DenialsStatus         `protobuf:"bytes,3,opt,name=denials,proto3" json:"denials,omitempty"`
+	Policy        *PolicyStatus          `protobuf:"bytes,4,opt,name=policy,proto3" json:"policy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -146,7 +146,7 @@ func (x *GetFiguresResponse) GetDrops() *v1.ListDropsResponse {
 	return nil
 }
 
-func (x *GetFiguresResponse) GetDenials() *v1.ListDenialsResponse {
+func (x *GetFiguresResponse) GetDenials() *DenialsStatus {
 	if x != nil {
 		return x.Denials
 	}
@@ -160,6 +160,67 @@ func (x *GetFiguresResponse) GetPolicy() *PolicyStatus {
 	return nil
 }
 
+// DenialsStatus has the most frequent denials of one node.
+type DenialsStatus struct {
+	state         protoimpl.MessageState  `protogen:"open.v1"`
+	List          *v1.ListDenialsResponse `protobuf:"bytes,1,opt,name=list,proto3" json:"list,omitempty"`
+	Error         string                  `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`        // why there is no list
+	Withheld      bool                    `protobuf:"varint,3,opt,name=withheld,proto3" json:"withheld,omitempty"` // it lacks encrypted networks, because the caller is a worker
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DenialsStatus) Reset() {
+	*x = DenialsStatus{}
+	mi := &file_overlayd_peer_v1_figures_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DenialsStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DenialsStatus) ProtoMessage() {}
+
+func (x *DenialsStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_peer_v1_figures_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DenialsStatus.ProtoReflect.Descriptor instead.
+func (*DenialsStatus) Descriptor() ([]byte, []int) {
+	return file_overlayd_peer_v1_figures_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *DenialsStatus) GetList() *v1.ListDenialsResponse {
+	if x != nil {
+		return x.List
+	}
+	return nil
+}
+
+func (x *DenialsStatus) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *DenialsStatus) GetWithheld() bool {
+	if x != nil {
+		return x.Withheld
+	}
+	return false
+}
+
 // PolicyRequest may propose policies, which the node checks in place of the stored ones of their names. Only a manager can.
 type PolicyRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -171,7 +232,7 @@ type PolicyRequest struct {
 
 func (x *PolicyRequest) Reset() {
 	*x = PolicyRequest{}
-	mi := &file_overlayd_peer_v1_figures_proto_msgTypes[2]
+	mi := &file_overlayd_peer_v1_figures_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -183,7 +244,7 @@ func (x *PolicyRequest) String() string {
 func (*PolicyRequest) ProtoMessage() {}
 
 func (x *PolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_peer_v1_figures_proto_msgTypes[2]
+	mi := &file_overlayd_peer_v1_figures_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -196,7 +257,7 @@ func (x *PolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyRequest.ProtoReflect.Descriptor instead.
 func (*PolicyRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_peer_v1_figures_proto_rawDescGZIP(), []int{2}
+	return file_overlayd_peer_v1_figures_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *PolicyRequest) GetNetwork() string {
@@ -226,7 +287,7 @@ type PolicyStatus struct {
 
 func (x *PolicyStatus) Reset() {
 	*x = PolicyStatus{}
-	mi := &file_overlayd_peer_v1_figures_proto_msgTypes[3]
+	mi := &file_overlayd_peer_v1_figures_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -238,7 +299,7 @@ func (x *PolicyStatus) String() string {
 func (*PolicyStatus) ProtoMessage() {}
 
 func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_peer_v1_figures_proto_msgTypes[3]
+	mi := &file_overlayd_peer_v1_figures_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -251,7 +312,7 @@ func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyStatus.ProtoReflect.Descriptor instead.
 func (*PolicyStatus) Descriptor() ([]byte, []int) {
-	return file_overlayd_peer_v1_figures_proto_rawDescGZIP(), []int{3}
+	return file_overlayd_peer_v1_figures_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *PolicyStatus) GetIndex() uint64 {
@@ -291,12 +352,16 @@ const file_overlayd_peer_v1_figures_proto_rawDesc = "" +
 	"\x05flows\x18\x01 \x01(\bR\x05flows\x12\x14\n" +
 	"\x05drops\x18\x02 \x01(\bR\x05drops\x12\x18\n" +
 	"\adenials\x18\x03 \x01(\bR\adenials\x127\n" +
-	"\x06policy\x18\x04 \x01(\v2\x1f.overlayd.peer.v1.PolicyRequestR\x06policy\"\xee\x01\n" +
+	"\x06policy\x18\x04 \x01(\v2\x1f.overlayd.peer.v1.PolicyRequestR\x06policy\"\xed\x01\n" +
 	"\x12GetFiguresResponse\x12.\n" +
 	"\afigures\x18\x01 \x01(\v2\x14.overlayd.v1.FiguresR\afigures\x124\n" +
-	"\x05drops\x18\x02 \x01(\v2\x1e.overlayd.v1.ListDropsResponseR\x05drops\x12:\n" +
-	"\adenials\x18\x03 \x01(\v2 .overlayd.v1.ListDenialsResponseR\adenials\x126\n" +
-	"\x06policy\x18\x04 \x01(\v2\x1e.overlayd.peer.v1.PolicyStatusR\x06policy\"`\n" +
+	"\x05drops\x18\x02 \x01(\v2\x1e.overlayd.v1.ListDropsResponseR\x05drops\x129\n" +
+	"\adenials\x18\x03 \x01(\v2\x1f.overlayd.peer.v1.DenialsStatusR\adenials\x126\n" +
+	"\x06policy\x18\x04 \x01(\v2\x1e.overlayd.peer.v1.PolicyStatusR\x06policy\"w\n" +
+	"\rDenialsStatus\x124\n" +
+	"\x04list\x18\x01 \x01(\v2 .overlayd.v1.ListDenialsResponseR\x04list\x12\x14\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\x12\x1a\n" +
+	"\bwithheld\x18\x03 \x01(\bR\bwithheld\"`\n" +
 	"\rPolicyRequest\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x125\n" +
 	"\bpolicies\x18\x02 \x03(\v2\x19.overlayd.state.v1.PolicyR\bpolicies\"\xa0\x01\n" +
@@ -321,35 +386,37 @@ func file_overlayd_peer_v1_figures_proto_rawDescGZIP() []byte {
 	return file_overlayd_peer_v1_figures_proto_rawDescData
 }
 
-var file_overlayd_peer_v1_figures_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_overlayd_peer_v1_figures_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_overlayd_peer_v1_figures_proto_goTypes = []any{
 	(*GetFiguresRequest)(nil),      // 0: overlayd.peer.v1.GetFiguresRequest
 	(*GetFiguresResponse)(nil),     // 1: overlayd.peer.v1.GetFiguresResponse
-	(*PolicyRequest)(nil),          // 2: overlayd.peer.v1.PolicyRequest
-	(*PolicyStatus)(nil),           // 3: overlayd.peer.v1.PolicyStatus
-	(*v1.Figures)(nil),             // 4: overlayd.v1.Figures
-	(*v1.ListDropsResponse)(nil),   // 5: overlayd.v1.ListDropsResponse
-	(*v1.ListDenialsResponse)(nil), // 6: overlayd.v1.ListDenialsResponse
-	(*v11.Policy)(nil),             // 7: overlayd.state.v1.Policy
-	(*v1.PolicyGap)(nil),           // 8: overlayd.v1.PolicyGap
-	(*v1.SelectorMatch)(nil),       // 9: overlayd.v1.SelectorMatch
+	(*DenialsStatus)(nil),          // 2: overlayd.peer.v1.DenialsStatus
+	(*PolicyRequest)(nil),          // 3: overlayd.peer.v1.PolicyRequest
+	(*PolicyStatus)(nil),           // 4: overlayd.peer.v1.PolicyStatus
+	(*v1.Figures)(nil),             // 5: overlayd.v1.Figures
+	(*v1.ListDropsResponse)(nil),   // 6: overlayd.v1.ListDropsResponse
+	(*v1.ListDenialsResponse)(nil), // 7: overlayd.v1.ListDenialsResponse
+	(*v11.Policy)(nil),             // 8: overlayd.state.v1.Policy
+	(*v1.PolicyGap)(nil),           // 9: overlayd.v1.PolicyGap
+	(*v1.SelectorMatch)(nil),       // 10: overlayd.v1.SelectorMatch
 }
 var file_overlayd_peer_v1_figures_proto_depIdxs = []int32{
-	2, // 0: overlayd.peer.v1.GetFiguresRequest.policy:type_name -> overlayd.peer.v1.PolicyRequest
-	4, // 1: overlayd.peer.v1.GetFiguresResponse.figures:type_name -> overlayd.v1.Figures
-	5, // 2: overlayd.peer.v1.GetFiguresResponse.drops:type_name -> overlayd.v1.ListDropsResponse
-	6, // 3: overlayd.peer.v1.GetFiguresResponse.denials:type_name -> overlayd.v1.ListDenialsResponse
-	3, // 4: overlayd.peer.v1.GetFiguresResponse.policy:type_name -> overlayd.peer.v1.PolicyStatus
-	7, // 5: overlayd.peer.v1.PolicyRequest.policies:type_name -> overlayd.state.v1.Policy
-	8, // 6: overlayd.peer.v1.PolicyStatus.gaps:type_name -> overlayd.v1.PolicyGap
-	9, // 7: overlayd.peer.v1.PolicyStatus.matches:type_name -> overlayd.v1.SelectorMatch
-	0, // 8: overlayd.peer.v1.FiguresService.GetFigures:input_type -> overlayd.peer.v1.GetFiguresRequest
-	1, // 9: overlayd.peer.v1.FiguresService.GetFigures:output_type -> overlayd.peer.v1.GetFiguresResponse
-	9, // [9:10] is the sub-list for method output_type
-	8, // [8:9] is the sub-list for method input_type
-	8, // [8:8] is the sub-list for extension type_name
-	8, // [8:8] is the sub-list for extension extendee
-	0, // [0:8] is the sub-list for field type_name
+	3,  // 0: overlayd.peer.v1.GetFiguresRequest.policy:type_name -> overlayd.peer.v1.PolicyRequest
+	5,  // 1: overlayd.peer.v1.GetFiguresResponse.figures:type_name -> overlayd.v1.Figures
+	6,  // 2: overlayd.peer.v1.GetFiguresResponse.drops:type_name -> overlayd.v1.ListDropsResponse
+	2,  // 3: overlayd.peer.v1.GetFiguresResponse.denials:type_name -> overlayd.peer.v1.DenialsStatus
+	4,  // 4: overlayd.peer.v1.GetFiguresResponse.policy:type_name -> overlayd.peer.v1.PolicyStatus
+	7,  // 5: overlayd.peer.v1.DenialsStatus.list:type_name -> overlayd.v1.ListDenialsResponse
+	8,  // 6: overlayd.peer.v1.PolicyRequest.policies:type_name -> overlayd.state.v1.Policy
+	9,  // 7: overlayd.peer.v1.PolicyStatus.gaps:type_name -> overlayd.v1.PolicyGap
+	10, // 8: overlayd.peer.v1.PolicyStatus.matches:type_name -> overlayd.v1.SelectorMatch
+	0,  // 9: overlayd.peer.v1.FiguresService.GetFigures:input_type -> overlayd.peer.v1.GetFiguresRequest
+	1,  // 10: overlayd.peer.v1.FiguresService.GetFigures:output_type -> overlayd.peer.v1.GetFiguresResponse
+	10, // [10:11] is the sub-list for method output_type
+	9,  // [9:10] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_overlayd_peer_v1_figures_proto_init() }
@@ -363,7 +430,7 @@ func file_overlayd_peer_v1_figures_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_overlayd_peer_v1_figures_proto_rawDesc), len(file_overlayd_peer_v1_figures_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
