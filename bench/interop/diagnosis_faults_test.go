@@ -27,6 +27,7 @@ const (
 	undecided             // explain cannot tell without --send
 	slow                  // gossip takes its time to notice
 	inDocker              // overlayd repairs this in the interfaces that it configures itself
+	byChance              // a rule of the host may drop the very packet that explain sends
 )
 
 var drawnFaults = []drawn{
@@ -50,7 +51,7 @@ var drawnFaults = []drawn{
 	{"iptables", "host", "fault iptables INPUT -p udp -m multiport --dports 53,4789 -j REJECT", nil, "vxlan_port", "chain INPUT", 0},
 	{"iptables-legacy", "host", "fault iptables-legacy PREROUTING -t raw -p udp --dport 4789 -j DROP", nil, "vxlan_port", "table raw", 0},
 	{"all input is closed", "host", "fault drop input iifname eth0", nil, "vxlan_port", "tcp dport 7789 accept", onVictim | undecided},
-	{"a rule drops at random", "host", "fault iptables INPUT -p udp --dport 4789 -m statistic --mode random --probability 0.1 -j DROP", nil, "path_loss", "chain INPUT", connects},
+	{"a rule drops at random", "host", "fault iptables INPUT -p udp --dport 4789 -m statistic --mode random --probability 0.1 -j DROP", nil, "path_loss", "chain INPUT", connects | byChance},
 	{"one peer is banned", "host", "fault iptables INPUT -s OTHER -j DROP", nil, "vxlan_port", "chain INPUT", undecided},
 	{"a rule drops by length", "host", "fault iptables INPUT -p udp -m length --length 1401:2000 -j DROP", nil, "icmp_filtered", "chain INPUT", connects},
 	{"an IPsec policy", "host", "ip xfrm policy add dst 0.0.0.0/0 proto udp dport 4789 dir out action block; echo ip xfrm policy flush", nil, "vxlan_port", "IPsec", 0},

@@ -209,7 +209,9 @@ func (d *draw) compare() {
 	var sending sync.WaitGroup
 	defer sending.Wait()
 	sending.Go(func() {
-		if got, text := explain("--send"); got != want {
+		got, text := explain("--send")
+		sawTheRule := d.flags&byChance != 0 && got == api.OutcomeDrops && strings.Contains(text, d.words) && strings.Contains(text, "NETFILTER_DROP")
+		if got != want && !sawTheRule {
 			d.t.Errorf("%s: a connection %s, but explain --send says %s", d.name, want, text)
 		}
 	})
