@@ -102,7 +102,10 @@ func (s *swarm) serves() {
 			if h.drained {
 				continue
 			}
-			out, err := h.try("docker exec %s busybox sh -ec 'for i in $(busybox seq %d); do busybox timeout 3 busybox wget -qO- http://web/hostname; done' | sort -u", clients[h.name], requests)
+			// Docker may unmount a running container's root on the host, and `docker exec` then fails for good (moby issue 47408).
+			const enter = "nsenter --target $(docker inspect -f '{{.State.Pid}}' %s) --net --mount --root --wd "
+			const fetch = "/bin/sh -ec 'for i in $(busybox seq %d); do busybox timeout 3 busybox wget -qO- http://web/hostname; done' | sort -u"
+			out, err := h.try(enter+fetch, clients[h.name], requests)
 			if err != nil || !slices.Equal(slices.Sorted(strings.FieldsSeq(out)), slices.Sorted(maps.Keys(want))) {
 				return fmt.Errorf("the client on %s reaches %q (%v), and the tasks are\n%s", h.name, out, err, tasks)
 			}
