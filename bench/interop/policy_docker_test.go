@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
+	"os"
 	"os/exec"
 	"regexp"
 	"strings"
@@ -61,9 +62,10 @@ func policyWithCompose(t *testing.T, a, b *dockerHost, file string) {
 
 	a.says("{network: shop_default, policies: [{name: x, select: tier=admin, egress: []}]}",
 		`select tier=admin matches admin .*egress of admin through docker_gwbridge.*does not select copy, because a label .* comes from the image`, "policy", "apply", "--dry-run", "-")
-	a.docker("network", "connect", "bridge", "shop_db_1")
-	b.says("", "warning: label overlayd.policy.ingress .*does not protect shop_db_1 on Docker's network bridge", "policy", "list")
-	a.docker("network", "disconnect", "bridge", "shop_db_1")
+	a.docker("network", "create", "--internal", "side")
+	a.docker("network", "connect", "side", "shop_db_1")
+	b.says("", "warning: policy admins of network shop-default does not protect shop_db_1 on Docker's network side", "policy", "list")
+	a.docker("network", "disconnect", "side", "shop_db_1")
 
 	// The container's first instruction sends a query, which the witness would record.
 	a.applyPolicies("{network: shop_default, policies: [{name: jobs, select: kind=job, egress: []}]}")
@@ -90,6 +92,18 @@ func policyWithCompose(t *testing.T, a, b *dockerHost, file string) {
 	p.all = map[string]*station{"api": p.all["api"]}
 	p.add("typo", a.enter("typo"))
 	p.await(t, "with a mistake in the label", p.matrix(func(_, to, _ string, _ uint16) bool { return to != "typo" }))
+
+	// The managers do not have that label, so only Docker can restore it.
+	stop := make(chan struct{})
+	closed := p.matrix(func(_, to, _ string, _ uint16) bool { return to != "typo" })
+	leaks := p.keepProbing(t, stop, closed)
+	a.kill()
+	linktest.Must(t, os.Remove(a.dir+"/attachments.json"))
+	a.start()
+	a.prints(`container typo: .*tpc`, "doctor")
+	p.check(t, "without the list of endpoints", closed)
+	close(stop)
+	reportProbes(t, "while the list of endpoints was lost", <-leaks)
 }
 
 func policyWithStack(t *testing.T, a, b *dockerHost, file string) {

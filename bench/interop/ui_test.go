@@ -86,7 +86,14 @@ func TestLivePage(t *testing.T) {
 			return regexp.MustCompile(row).MatchString(text), text
 		})
 	}
+	all[0].applyPolicies("{network: blue, policies: [{name: udp, select: web2, ingress: [{from: containers, ports: [udp, icmp]}]}]}")
+	b.Until("mark a denied pair", func() (bool, string) {
+		dials(containers[2], containers[1].ip.String()+":80", 10*time.Millisecond)
+		text := b.Eval("document.getElementById('traffic-rows').innerText")
+		return regexp.MustCompile(`web3\tweb2\t80/tcp.*\d+ denied by policy udp`).MatchString(text), text
+	})
 	b.Looks("traffic")
+	all[0].sh("policy remove blue udp")
 	repair := injectFault(t, l.Router(), "fault drop forward udp dport 4789 ip daddr "+all[1].address())
 	all[0].doctor("--cluster") // or the idle path would take half a minute to fail
 	b.Until("mark one host, for one cause", func() (bool, string) {

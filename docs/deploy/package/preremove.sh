@@ -12,5 +12,6 @@ if [ -d /run/systemd/system ]; then
 	systemctl disable --now overlayd.service
 fi
 overlayctl uninstall
+rm -rf /run/overlayd # the unit keeps it after a stop
 /usr/libexec/overlayd/forwarding restore
 rm -f /usr/libexec/overlayd/last-overlayctl

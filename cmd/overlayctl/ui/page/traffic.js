@@ -13,7 +13,7 @@ const shownTalks = 30;
 let talks = {};
 
 /** @param {Talk} t */
-function dropsOf(t) {
+function lossesOfTalk(t) {
   const by = t.policies.join(", ") || "network policy";
   const parts = [];
   if (t.denied) parts.push(`${t.denied.toLocaleString("en")} denied by ${by}`);
@@ -27,7 +27,7 @@ function listTalks() {
   const all = (talks[part("traffic-by", HTMLSelectElement).value] ?? []).filter((t) => [t.client, t.server, t.port, t.network].some((x) => x.toLowerCase().includes(words)));
   rows("traffic-rows", all.slice(0, shownTalks).map((t) => [
     t.client, t.server, t.port, t.network, [rate(t.sent), "number"], [rate(t.received), "number"],
-    [dropsOf(t), t.drops || t.denied ? "broken" : ""],
+    [lossesOfTalk(t), t.drops || t.denied ? "broken" : ""],
   ]));
   const count = all.length > shownTalks ? `The first ${shownTalks} of ${all.length}. ` : all.length ? "" : "No traffic seen yet. ";
   say(part("traffic-note", HTMLElement), `${count}Rates are sampled over 4 s. Drops are overlayd's, since this view was opened. A denied pair stays for an hour. A worker does not see other hosts' encrypted networks.`);
