@@ -64,22 +64,37 @@ denials lists what it would deny.`,
 				return fmt.Errorf("%s: %w", args[0], err)
 			}
 			return request(cmd, a, changeTimeout, (*api.Client).ApplyPolicies, req, func(res *overlaydv1.ApplyPoliciesResponse) error {
-				if err := a.warn(res.Warnings); err != nil {
-					return err
-				}
-				var lines []string
-				for _, c := range res.Changes {
-					verb := map[bool]string{false: "is", true: "would be"}[req.DryRun]
-					lines = append(lines, printable.Line(fmt.Sprintf("Policy %s of network %s %s %s.", c.Name, c.Network, verb, c.Action)))
-					lines = append(lines, matchLines(c)...)
-				}
-				return a.answer(res, "%s", strings.Join(lines, "\n"))
+				return a.printApplied(res, req.DryRun)
 			})
 		},
 	}
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "only check the file, and list the changes")
 	a.addOutput(cmd)
 	return cmd
+}
+
+// printApplied prints the result of `policy apply`. Scripts expect one line for each policy, so in a pipe the matches go to stderr.
+func (a *app) printApplied(res *overlaydv1.ApplyPoliciesResponse, dryRun bool) error {
+	verb := "is"
+	if dryRun {
+		verb = "would be"
+	}
+	var lines, matches []string
+	for _, c := range res.Changes {
+		lines = append(lines, printable.Line(fmt.Sprintf("Policy %s of network %s %s %s.", c.Name, c.Network, verb, c.Action)))
+		if a.terminal {
+			lines = append(lines, matchLines(c)...)
+		} else {
+			matches = append(matches, matchLines(c)...)
+		}
+	}
+	if len(matches) > 0 && !a.output.data() {
+		fmt.Fprintln(a.stderr, strings.Join(matches, "\n"))
+	}
+	if err := a.warn(res.Warnings); err != nil {
+		return err
+	}
+	return a.answer(res, "%s", strings.Join(lines, "\n"))
 }
 
 // matchLines says what each selector of a policy matches.
