@@ -62,3 +62,60 @@ func TestCopyAheadOfTheManagers(t *testing.T) {
 		}
 	})
 }
+
+// The only manager's disk goes back, and it makes some changes before the worker asks. Its index is then below, at or above the
+// worker's.
+func TestWorkerLearnsOfLostChanges(t *testing.T) {
+	const lost = 3
+	for changes := range 2 * lost {
+		t.Run(fmt.Sprint(changes, " changes"), func(t *testing.T) {
+			virtual(t, func(t *testing.T, s *site) {
+				manager, worker := s.host(), s.host()
+				worker.join("w", manager.init("m").Worker, manager)
+				manager.halt()
+				old := filepath.Join(t.TempDir(), "old")
+				copyDisk(t, old, manager.dir)
+				manager.open()
+				manager.run()
+				for i := range lost {
+					manager.propose(network(fmt.Sprint("lost", i), byte(i)))
+				}
+				worker.until("the changes", func() error { return worker.Fresh(worker.ctx()) })
+				if worker.hasForked() {
+					t.Fatal("a restart counts as a fork")
+				}
+				worker.halt()
+				manager.halt()
+
+				manager.dir = old
+				manager.open()
+				manager.run()
+				for i := range changes {
+					manager.propose(network(fmt.Sprint("new", i), byte(100+i)))
+				}
+				worker.open()
+				worker.run()
+				worker.until("the manager's networks", func() error {
+					if got := worker.networks(); !slices.Equal(got, manager.networks()) {
+						return fmt.Errorf("it has %v", got)
+					}
+					return nil
+				})
+				if !worker.hasForked() {
+					t.Error("the worker has not noticed that the manager lost changes")
+				}
+			})
+		})
+	}
+}
+
+// hasForked returns what the first update of a new watcher says.
+func (h *host) hasForked() bool {
+	w := h.Watch()
+	defer w.Close()
+	u, err := w.Next(h.ctx())
+	if err != nil {
+		h.t.Fatal(err)
+	}
+	return u.Forked
+}

@@ -271,11 +271,15 @@ func TestLostStateStaysClosed(t *testing.T) {
 	toWeb := *g.allowed[1]
 	toWeb.passes = false
 	g.await(t, "with a policy for web", []*attempt{&toWeb})
+	g.worker.daemon.terminate(t)
 	g.manager.kill()
 	before.restore(t, g.manager.dir)
 	g.manager.start()
 	g.manager.led("")
-	g.worker.replace(release{}) // it asks the manager at once
+	for i := range 40 { // many more changes than were lost, so the manager's index passes the worker's
+		g.manager.sh("network create later%d --subnet 10.45.%d.0/24", i, i)
+	}
+	g.worker.start()
 	g.worker.prints(`a policy isolated web on network blue, and the managers have gone back`, "status")
 	g.worker.replace(release{})
 	g.worker.prints(`the managers have gone back`, "status")

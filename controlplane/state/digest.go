@@ -33,11 +33,15 @@ func (t *Tables) Digest() map[uint32]uint64 {
 func (t *Tables) Position() (index, sum uint64) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	sum = t.c.nodeSum
-	for _, seg := range t.c.segments {
+	return t.c.index, t.c.totalSum()
+}
+
+func (c *content) totalSum() uint64 {
+	sum := c.nodeSum
+	for _, seg := range c.segments {
 		sum += seg.sum // order does not matter
 	}
-	return t.c.index, sum
+	return sum
 }
 
 // Record digests are summed modulo 2^64, which is commutative and reversible. Each is the first 64 bits of the SHA-256

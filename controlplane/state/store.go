@@ -90,7 +90,7 @@ func (s *Store) Apply(index uint64, entry []byte) (*statev1.Result, *statev1.Bat
 	}
 	batch := &statev1.Batch{ClusterId: s.c.clusterID, Previous: s.c.index, Index: index, Deltas: c.deltas}
 	s.c.index = index
-	s.ring.add(batch)
+	s.ring.add(batch, s.c.totalSum())
 	return c.result, batch, nil
 }
 

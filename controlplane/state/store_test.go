@@ -404,7 +404,7 @@ func TestRingIsBoundedByDeltas(t *testing.T) {
 	var r ring
 	index := uint64(0)
 	add := func(deltas int) {
-		r.add(&statev1.Batch{Previous: index, Index: index + 10, Deltas: make([]*statev1.Delta, deltas)})
+		r.add(&statev1.Batch{Previous: index, Index: index + 10, Deltas: make([]*statev1.Delta, deltas)}, 0)
 		index += 10
 	}
 	for range 100 {

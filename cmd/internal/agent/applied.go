@@ -86,12 +86,11 @@ func (a *Agent) noteUpdate() {
 		a.saveApplied()
 		return
 	}
-	wentBack := v.index < a.applied.Index
-	if wentBack {
+	if v.forked {
 		a.applied.RolledBack = true
 		a.Policies.holdIsolated()
 	}
-	if wentBack || v.withdraws {
+	if v.forked || v.withdraws {
 		a.applied.Index = v.index
 	}
 	a.saveApplied()

@@ -38,6 +38,7 @@ type view struct {
 	deleted    map[string]bool // IDs of this node's endpoints that a command of the last update has deleted
 	durable    bool            // the last update must reach the disk before the endpoint table changes; see setEndpoint
 	withdraws  bool            // the last update may have withdrawn a permission, which an older replica would grant again
+	forked     bool            // the last update has taken away changes that the managers lost
 	running    bool            // the first update, which comes from the disk, is done
 }
 
@@ -65,6 +66,7 @@ func newView() view {
 func (v *view) apply(u controlplane.Update) {
 	v.index, v.durable = u.Index, false
 	v.withdraws = u.Replaced && v.running
+	v.forked = u.Forked
 	defer func() { v.running = true }()
 	clear(v.deleted)
 	if u.Reset {

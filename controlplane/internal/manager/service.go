@@ -282,7 +282,9 @@ func (p peerService) Sync(ctx context.Context, req *peerv1.SyncRequest, stream *
 			return err
 		}
 	}
-	if batches, ok := s.Store.Since(req.Since); ok && !req.Whole {
+	forked := s.Store.Forked(req.Since, req.Sum)
+	batches, haveAll := s.Store.Since(req.Since)
+	if haveAll && !req.Whole && !forked {
 		for _, b := range batches {
 			if err := stream.Send(&peerv1.SyncResponse{Batch: b}); err != nil {
 				return err
@@ -290,7 +292,7 @@ func (p peerService) Sync(ctx context.Context, req *peerv1.SyncRequest, stream *
 		}
 		return nil
 	}
-	w := bufio.NewWriterSize(chunks{stream}, syncChunk) // the parts of a snapshot are small
+	w := bufio.NewWriterSize(chunks{stream, forked}, syncChunk) // the parts of a snapshot are small
 	if _, err := s.Store.PublicSnapshot().WriteTo(w); err != nil {
 		return err
 	}
@@ -300,12 +302,13 @@ func (p peerService) Sync(ctx context.Context, req *peerv1.SyncRequest, stream *
 // chunks is a writer that sends messages.
 type chunks struct {
 	stream *connect.ServerStream[peerv1.SyncResponse]
+	forked bool
 }
 
 func (c chunks) Write(b []byte) (int, error) {
 	n := 0
 	for part := range slices.Chunk(b, syncChunk) {
-		if err := c.stream.Send(&peerv1.SyncResponse{Snapshot: bytes.Clone(part)}); err != nil {
+		if err := c.stream.Send(&peerv1.SyncResponse{Snapshot: bytes.Clone(part), Forked: c.forked}); err != nil {
 			return n, err
 		}
 		n += len(part)

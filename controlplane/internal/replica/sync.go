@@ -85,18 +85,19 @@ func (s *Syncer) Follow(ctx context.Context, synced func(context.Context, error)
 // example when a manager's disk was restored from an older image.
 func (s *Syncer) align(ctx context.Context, store *state.Store) {
 	differs := s.differs.Swap(false)
-	index, sum := s.tables.Position()
-	index = max(index, s.replica.needed.Load())
-	if index <= store.Index() && !differs || s.Raft.CatchUp(ctx, store) != nil {
+	index, sum := s.position()
+	if !differs && !store.Forked(index, sum) {
+		return
+	}
+	if s.Raft.CatchUp(ctx, store) != nil {
 		return
 	}
 	// The store now has everything that was committed when the replica was read.
-	at, agreed := store.Position()
-	if index < at || index == at && sum == agreed {
+	if !store.Forked(index, sum) {
 		return
 	}
-	s.log.Warn("the replica has changes that the managers did not agree on; replacing it", "index", index, "agreed", at)
-	if err := s.Mirror(store); err != nil {
+	s.log.Warn("the replica has changes that the managers did not agree on; replacing it", "index", index, "agreed", store.Index())
+	if err := s.mirror(store, byFork); err != nil {
 		s.log.Error("cannot replace the replica", "error", err)
 	}
 }
@@ -145,16 +146,19 @@ func (s *Syncer) sync(ctx context.Context) error {
 func (s *Syncer) Fetch(ctx context.Context, from peer.Target, whole bool) error {
 	return from(ctx, func(ctx context.Context, c peer.Conn) error {
 		waiting := s.replica.needed.Load() != 0
-		stream, err := c.Sync(ctx, &peerv1.SyncRequest{Since: s.lastIndex(), Whole: whole || waiting})
+		index, sum := s.position()
+		stream, err := c.Sync(ctx, &peerv1.SyncRequest{Since: index, Sum: sum, Whole: whole || waiting})
 		if err != nil {
 			return err
 		}
 		defer stream.Close()
 		var snapshot bytes.Buffer // load it only when it is complete: loading blocks others
+		forked := false
 		for stream.Receive() {
 			switch b := stream.Msg().Batch; {
 			case b == nil:
 				snapshot.Write(stream.Msg().Snapshot)
+				forked = stream.Msg().Forked
 			case b.ClusterId != s.peers.Self.ClusterID:
 				return fmt.Errorf("the batch belongs to cluster %s", b.ClusterId)
 			default:
@@ -166,7 +170,7 @@ func (s *Syncer) Fetch(ctx context.Context, from peer.Target, whole bool) error 
 		if err := stream.Err(); err != nil || snapshot.Len() == 0 {
 			return err
 		}
-		return s.change(true, func() ([]*statev1.Delta, error) { return s.tables.Load(&snapshot) })
+		return s.change(snapshotCause(forked), func() ([]*statev1.Delta, error) { return s.tables.Load(&snapshot) })
 	})
 }
 

@@ -115,7 +115,7 @@ func (s *Syncer) Apply(b *statev1.Batch) error {
 	if s.replica.needed.Load() != 0 { // the states on the way there would undo protections
 		return state.ErrGap
 	}
-	err := s.change(false, func() ([]*statev1.Delta, error) {
+	err := s.change(byBatch, func() ([]*statev1.Delta, error) {
 		applied, err := s.tables.Apply(b)
 		var deltas []*statev1.Delta
 		for applied {
@@ -140,28 +140,39 @@ func (s *Syncer) Apply(b *statev1.Batch) error {
 	return err
 }
 
-// Reload calls Mirror unless the store is older than the replica. Raft replays its log after a start, and forwarding
+// Reload is like Mirror unless the store is older than the replica. Raft replays its log after a start, and forwarding
 // must not regress meanwhile.
 func (s *Syncer) Reload(store *state.Store) error {
-	if store.ClusterID() == "" || store.Index() < s.lastIndex() {
+	index, sum := s.position()
+	if store.ClusterID() == "" || store.Index() < index {
 		return nil
 	}
-	return s.Mirror(store)
+	return s.mirror(store, snapshotCause(store.Forked(index, sum)))
 }
 
-// lastIndex returns the index that this node has reached, also if it has lost that replica.
-func (s *Syncer) lastIndex() uint64 { return max(s.tables.Index(), s.replica.needed.Load()) }
+// position returns the index that this node has reached, and the sum of its replica. The sum is 0 if it has lost that replica.
+func (s *Syncer) position() (index, sum uint64) {
+	index, sum = s.tables.Position()
+	needed := s.replica.needed.Load()
+	if needed > index {
+		return needed, 0
+	}
+	return index, sum
+}
 
-// Mirror replaces the replica with the public part of a store.
-func (s *Syncer) Mirror(store *state.Store) error {
-	return s.change(true, func() ([]*statev1.Delta, error) { return s.tables.Adopt(store) })
+// Mirror replaces the replica with the public part of a store, which an operator may have restored from a backup.
+func (s *Syncer) Mirror(store *state.Store) error { return s.mirror(store, bySnapshot) }
+
+func (s *Syncer) mirror(store *state.Store, why cause) error {
+	return s.change(why, func() ([]*statev1.Delta, error) { return s.tables.Adopt(store) })
 }
 
 // change runs f, which changes or replaces the tables and returns the differences. Nobody can watch or change the
 // replica meanwhile.
-func (s *Syncer) change(replaces bool, f func() ([]*statev1.Delta, error)) (err error) {
-	s.replica.change(replaces, func() (_ uint64, deltas []*statev1.Delta) {
-		if deltas, err = f(); replaces && err == nil {
+func (s *Syncer) change(why cause, f func() ([]*statev1.Delta, error)) (err error) {
+	s.replica.change(why, func() (_ uint64, deltas []*statev1.Delta) {
+		deltas, err = f()
+		if why != byBatch && err == nil {
 			// Buffered batches may belong to a different history.
 			s.early.clear()
 			s.Journal.Clear()

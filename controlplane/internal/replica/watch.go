@@ -20,6 +20,26 @@ type Update struct {
 	// Replaced means that the full state was replaced. A missing record was either removed or absent from a restored
 	// backup.
 	Replaced bool
+	// Forked means that the previous state had changes which the managers have lost, because their disks went back.
+	// In the first update it covers the time since the node started.
+	Forked bool
+}
+
+// cause says how the state changes.
+type cause int
+
+const (
+	byBatch    cause = iota
+	bySnapshot       // see Update.Replaced
+	byFork           // a snapshot too; see Update.Forked
+)
+
+// snapshotCause returns the cause of a replacement.
+func snapshotCause(forked bool) cause {
+	if forked {
+		return byFork
+	}
+	return bySnapshot
 }
 
 // Watcher receives state changes. Use it from one goroutine.
@@ -29,7 +49,7 @@ type Watcher struct {
 	reset  bool   // this field and those below are guarded by hub.mu
 	index  uint64 // index of the last update
 	deltas []*statev1.Delta
-	whole  bool // see Update.Replaced
+	cause  cause // the gravest since the last update
 }
 
 // Next waits for the next update. The first one is a Reset.
@@ -56,6 +76,7 @@ type hub struct {
 	mu       sync.Mutex
 	whole    func() (uint64, []*statev1.Delta) // the whole state as deltas; called while no change is under way
 	index    uint64
+	gravest  cause // of all changes
 	watchers map[*Watcher]struct{}
 }
 
@@ -64,13 +85,13 @@ func (h *hub) Watch() *Watcher {
 	w := &Watcher{hub: h, wake: loop.NewSignal(), reset: true}
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	w.cause = h.gravest // the node may have synced before anybody watched
 	h.watchers[w] = struct{}{}
 	return w
 }
 
-// change runs f, which changes the state and returns the deltas, and passes them to the watchers. replaced sets
-// Update.Replaced.
-func (h *hub) change(replaced bool, f func() (uint64, []*statev1.Delta)) {
+// change runs f, which changes the state and returns the deltas, and passes them to the watchers.
+func (h *hub) change(why cause, f func() (uint64, []*statev1.Delta)) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var deltas []*statev1.Delta
@@ -79,13 +100,14 @@ func (h *hub) change(replaced bool, f func() (uint64, []*statev1.Delta)) {
 	if len(deltas) == 0 && h.index == before {
 		return
 	}
+	h.gravest = max(h.gravest, why)
 	for w := range h.watchers {
 		if w.reset || len(w.deltas)+len(deltas) > maxPending {
 			w.reset, w.deltas = true, nil
 		} else {
 			w.deltas = append(w.deltas, deltas...)
 		}
-		w.whole = w.whole || replaced
+		w.cause = max(w.cause, why)
 		w.wake.Notify()
 	}
 }
@@ -107,11 +129,12 @@ func (h *hub) take(w *Watcher) (Update, bool) {
 	switch {
 	case w.reset:
 		index, deltas := h.whole()
-		w.reset, w.whole, w.index, h.index = false, false, index, index
-		return Update{Index: index, Reset: true, Deltas: deltas, Replaced: true}, true
+		u := Update{Index: index, Reset: true, Deltas: deltas, Replaced: true, Forked: w.cause == byFork}
+		w.reset, w.cause, w.index, h.index = false, byBatch, index, index
+		return u, true
 	case len(w.deltas) > 0 || w.index != h.index: // a change and its reversal leave just a new index
-		u := Update{Index: h.index, Deltas: w.deltas, Replaced: w.whole}
-		w.index, w.deltas, w.whole = h.index, nil, false
+		u := Update{Index: h.index, Deltas: w.deltas, Replaced: w.cause != byBatch, Forked: w.cause == byFork}
+		w.index, w.deltas, w.cause = h.index, nil, byBatch
 		return u, true
 	}
 	return Update{}, false

@@ -26,7 +26,7 @@ func TestWatch(t *testing.T) {
 		}
 	}
 	change := func(index uint64, deltas int) {
-		h.change(false, func() (uint64, []*statev1.Delta) { return index, make([]*statev1.Delta, deltas) })
+		h.change(byBatch, func() (uint64, []*statev1.Delta) { return index, make([]*statev1.Delta, deltas) })
 	}
 	if u := next(); !u.Reset || u.Index != 7 || len(u.Deltas) != 1 {
 		t.Errorf("the first update: %v", u)

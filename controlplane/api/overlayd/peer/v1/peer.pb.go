@@ -891,6 +891,7 @@ type SyncRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Since         uint64                 `protobuf:"varint,1,opt,name=since,proto3" json:"since,omitempty"` // the caller's replica index
 	Whole         bool                   `protobuf:"varint,2,opt,name=whole,proto3" json:"whole,omitempty"` // request a snapshot
+	Sum           uint64                 `protobuf:"fixed64,3,opt,name=sum,proto3" json:"sum,omitempty"`    // of the caller's replica at that index; 0 = unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -939,11 +940,19 @@ func (x *SyncRequest) GetWhole() bool {
 	return false
 }
 
+func (x *SyncRequest) GetSum() uint64 {
+	if x != nil {
+		return x.Sum
+	}
+	return 0
+}
+
 type SyncResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Exactly one of them is set.
 	Batch         *v1.Batch `protobuf:"bytes,1,opt,name=batch,proto3" json:"batch,omitempty"`
 	Snapshot      []byte    `protobuf:"bytes,2,opt,name=snapshot,proto3" json:"snapshot,omitempty"` // the next bytes of a public snapshot
+	Forked        bool      `protobuf:"varint,3,opt,name=forked,proto3" json:"forked,omitempty"`    // with snapshot: the caller's replica has changes that are not in the managers' history
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -990,6 +999,13 @@ func (x *SyncResponse) GetSnapshot() []byte {
 		return x.Snapshot
 	}
 	return nil
+}
+
+func (x *SyncResponse) GetForked() bool {
+	if x != nil {
+		return x.Forked
+	}
+	return false
 }
 
 type RenewRequest struct {
@@ -1515,13 +1531,15 @@ const file_overlayd_peer_v1_peer_proto_rawDesc = "" +
 	"\x10ReadIndexRequest\x12\x1c\n" +
 	"\tforwarded\x18\x01 \x01(\bR\tforwarded\")\n" +
 	"\x11ReadIndexResponse\x12\x14\n" +
-	"\x05index\x18\x01 \x01(\x04R\x05index\"9\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\"K\n" +
 	"\vSyncRequest\x12\x14\n" +
 	"\x05since\x18\x01 \x01(\x04R\x05since\x12\x14\n" +
-	"\x05whole\x18\x02 \x01(\bR\x05whole\"Z\n" +
+	"\x05whole\x18\x02 \x01(\bR\x05whole\x12\x10\n" +
+	"\x03sum\x18\x03 \x01(\x06R\x03sum\"r\n" +
 	"\fSyncResponse\x12.\n" +
 	"\x05batch\x18\x01 \x01(\v2\x18.overlayd.state.v1.BatchR\x05batch\x12\x1a\n" +
-	"\bsnapshot\x18\x02 \x01(\fR\bsnapshot\"?\n" +
+	"\bsnapshot\x18\x02 \x01(\fR\bsnapshot\x12\x16\n" +
+	"\x06forked\x18\x03 \x01(\bR\x06forked\"?\n" +
 	"\fRenewRequest\x12/\n" +
 	"\x13certificate_request\x18\x01 \x01(\fR\x12certificateRequest\"X\n" +
 	"\rRenewResponse\x12 \n" +
