@@ -44,6 +44,9 @@ func TestUplinks(t *testing.T) {
 					d.manager.more = fmt.Sprintf("networks: [{name: static, vni: %d, device: static0, address: 10.7.0.1/24, peers: ['%s']}]\n", kernelVNI, d.worker.address())
 					addKernelVXLAN(t, d.worker, d.manager, u.device, 2)
 				})
+				if kind == "tun" && os.Getenv(guestEnv) != "" {
+					u.limitWindows(t)
+				}
 				u.awaitFastPath(t)
 				for _, a := range u.plain[1].addresses(t) {
 					for _, m := range u.members() {
@@ -130,6 +133,14 @@ func (u *uplinked) useTun(t *testing.T) {
 	for i, m := range u.members() {
 		u.vpn.open(m, u.device, m.address())
 		m.reach(t, u.members()[1-i], u.device)
+	}
+}
+
+// limitWindows keeps the queue of the VPN short. Under emulation the VPN is so slow that CUBIC queues seconds of traffic there. The
+// path probes then time out, and IPv6 rightly leaves the fast path, which needs answered probes without a checksum.
+func (u *uplinked) limitWindows(t *testing.T) {
+	for _, c := range u.plain {
+		shell(t, c, "echo 4096 65536 65536 >/proc/sys/net/ipv4/tcp_rmem")
 	}
 }
 
