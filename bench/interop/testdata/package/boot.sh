@@ -18,6 +18,7 @@ else # this machine has only cgroup v2, and a cgroup namespace cannot create ano
 	mount -t cgroup2 none "$root/sys/fs/cgroup"
 fi
 mount --rbind /dev "$root/dev"
+[ ! -e "$root/dev/console" ] || mount --bind /dev/null "$root/dev/console" # systemd would write into a guest's test log
 mount -t tmpfs none "$root/run"
 mount -t tmpfs none "$root/tmp"
 mkdir "$root/out"
