@@ -2,5 +2,6 @@
 //
 // Namespaces and processes may end at any time, so the listings skip what they cannot read.
 //
-// There is no state and there are no goroutines. The package imports nothing of this module. Linux only.
+// The only state is the cached process ID of dockerd (engine.go), and there are no goroutines.
+// The package imports nothing of this module. Linux only.
 package nsfile

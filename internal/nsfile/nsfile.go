@@ -30,16 +30,27 @@ func Named(dir string) iter.Seq[File] {
 	}
 }
 
-// Mounted lists the namespaces that are mounted anywhere, which includes those of container runtimes.
+// Mounted lists the namespaces that are mounted anywhere, which includes those of container runtimes. It may list one twice.
 func Mounted() iter.Seq[File] {
 	return func(yield func(File) bool) {
-		mounts, _ := os.ReadFile("/proc/self/mountinfo")
-		for line := range strings.Lines(string(mounts)) {
-			if path, ok := mountPoint(line); ok && !yieldMount(path, yield) {
-				return
-			}
+		if !yieldMounts("/proc/self", "", yield) {
+			return
+		}
+		if engine := engineFolder(); engine != "" {
+			yieldMounts(engine, engine+"/root", yield)
 		}
 	}
+}
+
+// yieldMounts lists the namespaces that a process sees. process is its folder in /proc, and root leads to its files.
+func yieldMounts(process, root string, yield func(File) bool) (more bool) {
+	mounts, _ := os.ReadFile(process + "/mountinfo")
+	for line := range strings.Lines(string(mounts)) {
+		if path, ok := mountPoint(line); ok && !yieldMount(root+path, yield) {
+			return false
+		}
+	}
+	return true
 }
 
 func yieldMount(path string, yield func(File) bool) (more bool) {

@@ -14,6 +14,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/nsfile"
 	"github.com/overlayd/overlayd/vtep/link/netname"
 )
 
@@ -47,7 +48,7 @@ func OpenNamespace(nameOrPath string) (*Namespace, error) {
 	case !filepath.IsAbs(nameOrPath):
 		return nil, fmt.Errorf("open network namespace %q: %w: a path must be absolute", nameOrPath, ErrNoNamespace)
 	default:
-		n, err = openNamespace(nameOrPath)
+		n, err = openNamespace(nsfile.Resolve(nameOrPath))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open network namespace %q: %w: see `ip netns`, or give a path such as /proc/PID/ns/net", nameOrPath, err)
