@@ -35,7 +35,9 @@ type Config struct {
 	Rules *ruleset.Applier
 	// Scope limits the interfaces by which datagrams leave; nil = any. Only the daemon sets it. See SetScope.
 	Scope *route.Scope
-	Log   *slog.Logger // nil = slog.Default()
+	// SharingChanged is called when another program's VXLAN device on the port has come or gone. It must not block, and may be nil.
+	SharingChanged func()       `json:"-"`
+	Log            *slog.Logger // nil = slog.Default()
 }
 
 // Underlay configures the transport between hosts.

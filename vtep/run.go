@@ -49,7 +49,7 @@ func (v *VTEP) Run(ctx context.Context) (err error) {
 		return nil
 	})
 	g.Go(func() error { watchUnknownVNIs(ctx, &v.counters.drops, sharing); return nil })
-	g.Go(func() error { followSharing(ctx, v.port, v.hooks, sharing); return nil })
+	g.Go(func() error { followSharing(ctx, v.port, v.hooks, sharing, v.cfg.SharingChanged); return nil })
 	g.Go(func() error { repeat(ctx, ports, reconcileMost, v.reconciler.followGateways); return nil })
 	g.Go(func() error { v.list.age(ctx, v.clock); return nil })
 	g.Go(func() error { v.flows.Run(ctx); return nil })

@@ -2,6 +2,7 @@ package vtep
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/overlayd/overlayd/dataplane/forward"
@@ -27,9 +28,10 @@ func watchUnknownVNIs(ctx context.Context, drops *forward.Drops, wake loop.Signa
 }
 
 // followSharing keeps track of the other VXLAN devices on the port. wake announces changes of the host's devices, and
-// datagrams with unknown VNIs, which may be for a device in another namespace.
-func followSharing(ctx context.Context, port *steer.Port, programs *hooks.Set, wake loop.Signal) {
+// datagrams with unknown VNIs, which may be for a device in another namespace. changed is Config.SharingChanged.
+func followSharing(ctx context.Context, port *steer.Port, programs *hooks.Set, wake loop.Signal, changed func()) {
 	shared := port.Shared()
+	var vnis []uint32
 	loop.Run(ctx, wake, func() time.Duration {
 		begin := time.Now()
 		again := port.FindOthers()
@@ -37,6 +39,10 @@ func followSharing(ctx context.Context, port *steer.Port, programs *hooks.Set, w
 		if port.Shared() != shared {
 			shared = !shared
 			programs.RepairUnderlay(time.Now(), true)
+		}
+		if now := port.OtherVNIs(); changed != nil && !slices.Equal(now, vnis) {
+			vnis = now
+			changed()
 		}
 		loop.Sleep(ctx, reconcileShare*took) // FindOthers queries every namespace of the host
 		if again {

@@ -39,12 +39,13 @@ type late struct {
 	done  chan struct{}   // closed when cur.Run returns
 	came  chan struct{}   // capacity 1: there is a tunnel to run
 
-	moved loop.Signal // the underlay addresses may have changed
+	moved loop.Signal // the underlay addresses may have changed, or the other devices on the port
 }
 
 // newLate opens the tunnel at once if cfg has networks.
 func newLate(cfg vtep.Config, sys system, hasAddress func(netip.Addr) (string, bool)) (*late, error) {
 	l := &late{open: sys.open, hasAddress: hasAddress, cfg: cfg, came: make(chan struct{}, 1), moved: loop.NewSignal()}
+	l.cfg.SharingChanged = l.moved.Notify
 	if len(cfg.Networks) == 0 {
 		return l, nil
 	}

@@ -65,6 +65,15 @@ func Others(devices []Device, port uint16) []Device {
 	return slices.DeleteFunc(slices.Clone(devices), func(d Device) bool { return d.Own || d.Port != port })
 }
 
+// VNIs returns the VNIs of the devices, sorted and each of them once.
+func VNIs(devices []Device) (vnis []uint32) {
+	for _, d := range devices {
+		vnis = append(vnis, d.VNI)
+	}
+	slices.Sort(vnis)
+	return slices.Compact(vnis)
+}
+
 // Owners returns the owners of the devices, each of them once.
 func Owners(devices []Device) []string {
 	var owners []string

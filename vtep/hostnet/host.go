@@ -2,6 +2,7 @@ package hostnet
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -32,6 +33,8 @@ type Config struct {
 	Addresses func() []netip.Addr // returns the current underlay addresses
 	// CurrentPort replaces Port if it is set. The port may change whenever the addresses do.
 	CurrentPort func() uint16
+	// OtherVNIs returns the sorted VNIs of other programs' devices on a port. It may be nil.
+	OtherVNIs func(port uint16) []uint32
 	// Clamp names other programs' bridges whose connections get their MSS clamped. A name that ends in * is a prefix.
 	Clamp []string
 	Log   *slog.Logger
@@ -47,6 +50,7 @@ type Host struct {
 	mu        sync.Mutex
 	untracked []netip.Addr // the addresses that the rules for VXLAN name
 	port      uint16       // and their port
+	others    []uint32     // the VNIs that they leave alone
 	docker    string       // the bridge of ClampDocker
 }
 
@@ -101,25 +105,30 @@ func (h *Host) untrack() {
 	if h.cfg.CurrentPort != nil {
 		port = h.cfg.CurrentPort()
 	}
+	var vnis []uint32
+	if len(now) > 0 && h.cfg.OtherVNIs != nil {
+		vnis = h.cfg.OtherVNIs(port)
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if slices.Equal(now, h.untracked) && (len(now) == 0 || port == h.port) {
+	if slices.Equal(now, h.untracked) && slices.Equal(vnis, h.others) && (len(now) == 0 || port == h.port) {
 		return
 	}
 	var err error
 	if len(now) == 0 {
-		err = h.table.Remove(vxlanPart)
+		err = errors.Join(h.table.Remove(vxlanPart), h.table.Remove(othersPart))
 	} else {
-		err = h.table.Set(vxlanPart, untracked(now, port))
+		err = errors.Join(h.table.Set(othersPart, others(vnis)), h.table.Set(vxlanPart, untracked(now, port)))
 	}
 	if err != nil {
 		h.cfg.Log.Debug("cannot exempt VXLAN from connection tracking", "error", err)
 		return
 	}
-	h.untracked, h.port = slices.Clone(now), port
+	h.untracked, h.port, h.others = slices.Clone(now), port, vnis
 }
 
-// Run maintains the rules and monitors the host until ctx ends. moved wakes it when the addresses of the underlay change.
+// Run maintains the rules and monitors the host until ctx ends. moved wakes it when the addresses of the underlay
+// change, or the other devices on the port.
 func (h *Host) Run(ctx context.Context, moved <-chan struct{}) error {
 	var helpers sync.WaitGroup
 	defer helpers.Wait()

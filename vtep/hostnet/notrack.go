@@ -10,6 +10,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/nft"
 	"github.com/overlayd/overlayd/vtep/hostrules"
 )
@@ -135,11 +136,36 @@ func (f flows) choose(w *hostrules.Writer) {
 	w.Rule("VXLAN is not tracked", nft.OfFamily(f.own), f.in(tracked, false), []expr.Any{&expr.Notrack{}})
 }
 
+// othersChain ends a base chain for the datagrams of other programs' devices on the port. Those may need conntrack, as for NAT.
+const othersChain = "vnis"
+
+// others returns that chain. It is a part of its own, because a change of the other part forgets the mode of each peer.
+func others(vnis []uint32) hostrules.Part {
+	return hostrules.Part{Shared: true, Chains: []hostrules.Chain{{Name: othersChain, Rules: func(w *hostrules.Writer) {
+		if len(vnis) == 0 {
+			return
+		}
+		// overlayd's probes and encrypted datagrams lack the flag, and have other data in place of a VNI.
+		const validVNI = 0x08
+		flags, vni := nft.Transport(header.UDPLen, 1), nft.Transport(header.UDPLen+4, 3)
+		w.Rule("only VXLAN has a VNI", nft.Masked(flags.Load(), []byte{validVNI}, []byte{0}), nft.Verdict(expr.VerdictReturn))
+		for _, n := range vnis {
+			w.Rule("VXLAN of another program is left alone", vni.Is(byte(n>>16), byte(n>>8), byte(n)), nft.Verdict(expr.VerdictAccept))
+		}
+	}}}}
+}
+
+// skipOthers begins a base chain.
+func skipOthers(w *hostrules.Writer, port uint16) {
+	w.Rule("the port may be shared", nft.Protocol(unix.IPPROTO_UDP), nft.DestinationPort().Is(nft.U16(port)...), nft.Jump(othersPart+"_"+othersChain))
+}
+
 // untracked returns the rules that exempt the VTEP's datagrams from conntrack where the firewall allows it.
 func untracked(addresses []netip.Addr, port uint16) hostrules.Part {
 	part := hostrules.Part{Sets: map[string]nftables.SetDatatype{}, Chains: []hostrules.Chain{{
 		Name: "in_bridged", Type: nftables.ChainTypeFilter, Hook: nftables.ChainHookInput, Priority: nftables.ChainPriorityRef(beforeFirewall),
 		Rules: func(w *hostrules.Writer) {
+			skipOthers(w, port)
 			for _, a := range addresses {
 				f := flows{a, true}
 				w.Rule("check whether VXLAN of this peer passes the firewall behind a bridge",
@@ -154,6 +180,7 @@ func untracked(addresses []netip.Addr, port uint16) hostrules.Part {
 		part.Chains = append(part.Chains, hostrules.Chain{
 			Name: direction(d.incoming), Type: nftables.ChainTypeFilter, Hook: d.before, Priority: nftables.ChainPriorityRef(beforeFirewall),
 			Rules: func(w *hostrules.Writer) {
+				skipOthers(w, port)
 				for _, a := range addresses {
 					f := flows{a, d.incoming}
 					w.Rule("VXLAN bypasses conntrack if the firewall allows it", f.isVXLAN(port), w.Jump(f.chain()))
@@ -162,6 +189,7 @@ func untracked(addresses []netip.Addr, port uint16) hostrules.Part {
 		}, hostrules.Chain{
 			Name: direction(d.incoming) + "_passed", Type: nftables.ChainTypeFilter, Hook: d.after, Priority: nftables.ChainPriorityRef(afterFirewall),
 			Rules: func(w *hostrules.Writer) {
+				skipOthers(w, port)
 				for _, a := range addresses {
 					f := flows{a, d.incoming}
 					w.Rule("VXLAN of this peer passes the firewall: keep its mode",

@@ -15,6 +15,7 @@ const (
 	mssPart     = "mss"
 	dockerPart  = "docker"
 	protectPart = "protect"
+	othersPart  = "others"
 	vxlanPart   = "vxlan"
 )
 

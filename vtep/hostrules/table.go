@@ -34,6 +34,9 @@ type Part struct {
 	// Stays means that the rules are still needed when this process has ended, for example by running containers. The
 	// next process replaces them.
 	Stays bool
+	// Shared means that rules of other parts jump to its chains, so a change edits these in place. Its owner's name must sort before
+	// theirs: the parts are restored in that order, and removed in the opposite one.
+	Shared bool
 }
 
 // Chain is a base chain or, without a Hook, a chain that others of the same part jump to.
@@ -71,7 +74,7 @@ func explained(err error) error {
 // write replaces an owner's chains, sets and counters with p, and reports whether they changed.
 func write(owner string, p Part) (changed bool, err error) {
 	prefix := owner + "_"
-	want := &nft.Ruleset{Replace: true, Keep: func(name string) bool { return !strings.HasPrefix(name, prefix) }}
+	want := &nft.Ruleset{Replace: !p.Shared, Keep: func(name string) bool { return !strings.HasPrefix(name, prefix) }}
 	for _, name := range slices.Sorted(maps.Keys(p.Sets)) {
 		want.Sets = append(want.Sets, nft.Set{Set: nftables.Set{Name: prefix + name, KeyType: p.Sets[name], Dynamic: true, HasTimeout: true}})
 	}
@@ -121,8 +124,8 @@ func Delete() error { return explained(nft.Delete(nftables.TableFamilyINet, Tabl
 func (t *Table) Close() (err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for owner, p := range t.parts {
-		if !p.Stays {
+	for _, owner := range slices.Backward(slices.Sorted(maps.Keys(t.parts))) {
+		if !t.parts[owner].Stays {
 			err = errors.Join(err, t.remove(owner))
 		}
 	}

@@ -83,6 +83,16 @@ func (p *Port) FindOthers() (again bool) {
 	return err != nil || len(p.others) > 0
 }
 
+// OtherVNIs returns the sorted VNIs of the devices that FindOthers has found.
+func (p *Port) OtherVNIs() []uint32 {
+	if p == nil {
+		return nil
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return vxlans.VNIs(p.others)
+}
+
 // Shared reports whether FindOthers has found another device.
 func (p *Port) Shared() bool { return p != nil && p.shared.Load() }
 
