@@ -29,7 +29,8 @@ func (a *app) dockerProtectCommand() *cobra.Command {
 		Long: `protect fixes large transfers that hang on Docker's overlay networks. overlayd
 measures the paths to the other nodes of the Swarm, and keeps the overlay,
 ingress and gateway networks of this host within the smallest path MTU. It does
-so for new tasks, networks and nodes too, and again after a reboot.
+so for new tasks, networks and nodes too, and again after a reboot. It ends by
+sending a full-size packet through each network, and fails if one is lost.
 
 Run it once on each node; on a new one, before docker swarm join. It needs no
 cluster and no open port. No stack file changes, and no container restarts.
@@ -95,13 +96,32 @@ func protectText(req *overlaydv1.ProtectDockerRequest, res *overlaydv1.ProtectDo
 	for _, c := range res.Changes {
 		lines = append(lines, "  "+printable.Line(c))
 	}
+	lines = appendList(lines, "Verified:", res.Verified)
+	lines = appendList(lines, "Not verified:", res.Unverified)
+	const advice = " Run this command on each node; --off undoes it."
 	switch {
 	case req.DryRun:
 		lines = append(lines, "This was a dry run. Protection is "+map[bool]string{true: "on.", false: "off."}[res.On])
 	case req.Off:
 		lines = append(lines, "Protection is off.")
+	case len(res.Verified) == 0:
+		lines = append(lines, "Protection is on, and no packet has confirmed it yet."+advice)
+	case len(res.Unverified) > 0:
+		lines = append(lines, "The verified networks on this host are protected."+advice)
 	default:
-		lines = append(lines, "Docker's networks on this host are protected. Run this command on each node; --off undoes it.")
+		lines = append(lines, "Docker's networks on this host are protected."+advice)
 	}
 	return strings.Join(lines, "\n")
+}
+
+// appendList adds a heading with its items, unless there are none.
+func appendList(lines []string, heading string, items []string) []string {
+	if len(items) == 0 {
+		return lines
+	}
+	lines = append(lines, heading)
+	for _, item := range items {
+		lines = append(lines, "  "+printable.Line(item))
+	}
+	return lines
 }

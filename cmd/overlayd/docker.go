@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"net"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,6 +18,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
 	"github.com/overlayd/overlayd/cmd/internal/docker/protect"
 	"github.com/overlayd/overlayd/cmd/internal/docker/reconcile"
+	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
 	"github.com/overlayd/overlayd/cmd/internal/membership/swarm"
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/cmd/overlayd/docker"
@@ -42,7 +44,7 @@ type dockerEngine struct {
 
 // newDockerEngine returns nil for a secondary daemon, as in a lab, unless docker.plugin is configured. If Docker is
 // installed, it listens at once, so that an engine that is starting waits for the plugin.
-func newDockerEngine(cfg *config.Config, m *member, store *fdstore.Store, log *slog.Logger) (*dockerEngine, error) {
+func newDockerEngine(cfg *config.Config, m *member, tun *late, store *fdstore.Store, log *slog.Logger) (*dockerEngine, error) {
 	socket := cfg.Docker.Plugin
 	if socket == "" || !cfg.PluginStated() && cfg.Socket != config.DefaultSocket {
 		return nil, nil
@@ -62,6 +64,7 @@ func newDockerEngine(cfg *config.Config, m *member, store *fdstore.Store, log *s
 	if cfg.Docker.Engine != "" {
 		d.protector = protect.New(protect.Config{
 			File: filepath.Join(cfg.DataDir, "protect.json"), Engine: cfg.Docker.Engine, Bridges: d.limit, Log: log,
+			Probed: func() map[netip.Addr]facts.Measured { return facts.Probed(tun.Paths()) },
 		})
 		d.reconciler = reconcile.New(reconcile.Config{
 			Cluster: m.cp, Agent: m.agent, Service: m.serves, Engine: dockerapi.New(cfg.Docker.Engine), Plugin: docker.Driver(socket),

@@ -26,6 +26,7 @@ import (
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/internal/policy/coverage"
 	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/internal/vxlans"
 	"github.com/overlayd/overlayd/internal/watchdog"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/hostnet"
@@ -165,7 +166,7 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 			member.balancer = balancer.New(member.cp, member.agent, tunCfg.Rules, log)
 			member.forward = newForwardChain(member.cp, member.agent, cfg.DataDir, log)
 		}
-		if member.docker, err = newDockerEngine(cfg, member, store, log); err != nil {
+		if member.docker, err = newDockerEngine(cfg, member, tun, store, log); err != nil {
 			return failure{cfg.At("docker.plugin", err)}
 		}
 		defer member.docker.close()
@@ -189,6 +190,7 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 		shown.host = sys.host(hostnet.Config{
 			CurrentPort: func() uint16 { return tun.Status().Port }, Clamp: cfg.ClampMSS, Log: log,
 			Addresses: func() []netip.Addr { return tun.Status().Addresses },
+			OtherVNIs: func(port uint16) []uint32 { return vxlans.VNIs(foreignDevices(port, log)) },
 		})
 		defer func() { err = errors.Join(err, shown.host.Close()) }()
 		shown.losses = shown.newLossMonitor(cfg.Disable)

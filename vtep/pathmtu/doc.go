@@ -12,7 +12,7 @@
 // # Parts
 //
 //   - Search (search.go, plan.go, sizes.go, rtt.go): schedules and evaluates the probes of one path. It is a state
-//     machine without a clock.
+//     machine without a clock. Largest (largest.go) runs it with the probes of doctor, explain and docker protect.
 //   - peer and candidate (peer.go, candidate.go): address selection.
 //   - engine (engine.go, receive.go, status.go): all peers, outstanding probes and message validation.
 //   - zeroChecksum (zero.go): whether an IPv6 path carries datagrams without a UDP checksum.

@@ -3,6 +3,7 @@
 //	plan.go       the changes for a snapshot and a size: a pure function
 //	kernel.go     reads the snapshot with doctor's collector, and applies changes
 //	path.go       measures the paths to the other nodes, and chooses the size
+//	verify.go     sends full-size packets through the networks
 //	protector.go  runs the passes
 //	request.go    answers `overlayctl docker protect`
 //	setting.go    the file that keeps the setting over a restart

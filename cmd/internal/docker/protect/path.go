@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/collect"
+	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
@@ -31,8 +32,36 @@ type measurement struct {
 	silent []netip.Addr
 }
 
-// measure probes the remotes. Unless anew is set, the size can only fall. It stays as it is if no node answers.
-func (m measurement) measure(ctx context.Context, remotes []netip.Addr, anew bool) measurement {
+// survey is a request for a measurement.
+type survey struct {
+	*state
+	probed     map[netip.Addr]facts.Measured // by the daemon, on the paths to its own peers
+	configured int                           // the user's limit, or 0
+	anew       bool                          // otherwise the size can only fall
+}
+
+// measure takes the narrowest of three kinds of evidence: probes of the nodes, the daemon's own result, and pings through the overlays.
+// The size stays as it is if no node answers.
+func (m measurement) measure(ctx context.Context, s survey) measurement {
+	remotes := s.remotes()
+	m = m.probeNodes(ctx, remotes, s.anew)
+	for _, a := range remotes {
+		m = m.lower(a, s.probed[a].Size)
+	}
+	size, _ := m.choose(s.configured)
+	for _, c := range lossy(s.crossings(), size) {
+		m = m.lower(c.Remote, c.Narrower(ctx, size).Size)
+		size, _ = m.choose(s.configured)
+	}
+	return m
+}
+
+// lower applies other evidence than the probes of probeNodes.
+func (m measurement) lower(to netip.Addr, size int) measurement {
+	return m.update(to, size, m.silent, false)
+}
+
+func (m measurement) probeNodes(ctx context.Context, remotes []netip.Addr, anew bool) measurement {
 	targets, limit := make([]collect.Target, len(remotes)), MaxMTU
 	for i, a := range remotes {
 		targets[i].At = netip.AddrPortFrom(a, collect.SwarmGossipPort)

@@ -21,6 +21,9 @@ func TestMeasurement(t *testing.T) {
 		{"a narrower node", known.update(b, 1400, nil, false), 0, 1400},
 		{"no answer", known.update(netip.Addr{}, 0, []netip.Addr{a, b}, true), 0, 1450},
 		{"an absurd answer", known.update(b, 200, nil, true), 0, 1450},
+		{"other evidence is narrower", known.lower(b, 1400), 0, 1400},
+		{"other evidence is wider", known.lower(b, 1500), 0, 1450},
+		{"no other evidence", known.lower(b, 0), 0, 1450},
 		{"wider at a search", known.update(b, 1500, nil, true), 0, 1500},
 		{"wider while the narrow node reboots", known.update(b, 1500, []netip.Addr{a}, true), 0, 1450},
 	} {

@@ -41,7 +41,9 @@ type Config struct {
 	Engine string // Docker's socket, which gives the containers their names
 	// Bridges clamps the MSS on the host's bridges, as hostnet.Host.LimitBridges does.
 	Bridges func(devices []string, pathMTU int) error
-	Log     *slog.Logger
+	// Probed returns what the daemon's own probes have measured. It may be nil.
+	Probed func() map[netip.Addr]facts.Measured
+	Log    *slog.Logger
 }
 
 // Protector keeps the networks of one engine within the path MTU.
@@ -54,6 +56,7 @@ type Protector struct {
 	mu      sync.Mutex // held during a pass
 	setting *setting   // nil = off
 	bridges int        // the last size that Bridges has accepted
+	last    *state     // of the last pass
 	remotes []netip.Addr
 	uplinks string // the MTUs of the host's routes to other hosts
 	moved   bool   // uplinks has changed since the last measurement
@@ -82,6 +85,13 @@ func (p *Protector) PathMTU() int {
 		return 0
 	}
 	return int(p.size.Load())
+}
+
+func (p *Protector) probed() map[netip.Addr]facts.Measured {
+	if p.Probed == nil {
+		return nil
+	}
+	return p.Probed()
 }
 
 func (p *Protector) on() bool {
@@ -146,6 +156,9 @@ func (p *Protector) pass(ctx context.Context, docker string) (done []change, err
 	}
 	s.bridges = p.bridges
 	var errs []error
+	if size > 0 {
+		errs = append(errs, s.hidden())
+	}
 	for _, c := range plan(s, size) {
 		if c.in.Role != facts.Host {
 			err = c.apply()
@@ -177,6 +190,7 @@ func (p *Protector) observe(s *state) {
 	if moved || slices.ContainsFunc(remotes, func(a netip.Addr) bool { return !slices.Contains(p.remotes, a) }) {
 		p.probe.Notify()
 	}
+	p.last = s
 	p.remotes, p.uplinks, p.moved = remotes, cmp.Or(uplinks, p.uplinks), p.moved || moved
 }
 
@@ -186,6 +200,7 @@ func (p *Protector) measureOften(ctx context.Context) {
 	loop.Run(ctx, p.probe, func() time.Duration {
 		p.mu.Lock()
 		before, remotes, anew := p.setting, p.remotes, p.moved || time.Since(searched) > searchEvery
+		last := p.last
 		p.moved = false
 		p.mu.Unlock()
 		if before == nil || len(remotes) == 0 {
@@ -193,7 +208,7 @@ func (p *Protector) measureOften(ctx context.Context) {
 		} else if anew {
 			searched = time.Now()
 		}
-		m := before.Measured.measure(ctx, remotes, anew)
+		m := before.Measured.measure(ctx, survey{state: last, probed: p.probed(), configured: before.MTU, anew: anew})
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if ctx.Err() == nil && p.setting == before && m.Size != before.Measured.Size { // no request has come in between

@@ -91,6 +91,7 @@ func Full(ctx context.Context, o Options) (*facts.Snapshot, error) {
 		s.Skip("Left out: the addresses of a Swarm, because Docker does not answer: %v.", swarmErr)
 	}
 	s.Evidence = losses.End(ctx)
+	narrowBySwarm(ctx, s) // afterwards, because the kernel counts a ping that does not fit as a loss
 	if host, inner, err := Scan(o); err == nil {
 		markChanging(s.Namespaces(), append(inner, host))
 	}

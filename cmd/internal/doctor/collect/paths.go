@@ -42,16 +42,13 @@ func Resolve(ctx context.Context, text string) (Target, error) {
 // Paths measures the paths to hosts that the user has named.
 func Paths(ctx context.Context, targets []Target) []facts.Path {
 	var probing sync.WaitGroup
-	all, ways := make([]facts.Path, len(targets)), wideSearch
-	if len(targets) > fewSearches {
-		ways = 2
-	}
+	all, wide := make([]facts.Path, len(targets)), len(targets) <= fewSearches
 	for i, t := range targets {
 		p := &all[i]
 		if p.Name, p.Address, p.Remote = t.Name, t.At.Addr(), *lookup(nil, t.At.Addr(), 0); p.NoRoute == "" {
 			probing.Go(func() {
 				if m := answered(ctx, t.At); m != nil {
-					p.Answers, p.Carries = true, m.search(ctx, p.Address, p.Route.MTU, ways)
+					p.Answers, p.Carries = true, m.search(ctx, p.Address, p.Route.MTU, wide)
 				}
 			})
 		}
@@ -81,7 +78,7 @@ func Narrowest(ctx context.Context, targets []Target, limit int) (narrowest fact
 		probing.Wait()
 		for i, p := range paths {
 			if m := ways[i]; m != nil && p.Carries.Size == 0 { // they often share one narrow hop, so the first search serves the others
-				p.Carries = m.search(ctx, p.Address, min(limit, p.Route.MTU), wideSearch)
+				p.Carries = m.search(ctx, p.Address, min(limit, p.Route.MTU), true)
 				if m.try(p.Address, p.Carries.Size) != nil { // it has gone down during the search
 					p.Carries.Size = 0
 				}

@@ -11,7 +11,9 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+	"sort"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -21,13 +23,14 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/nft"
 	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
 
 const (
 	smallest = 128 // bytes of a probe with its IP header
-	// A few searches at once split their range wideSearch ways. Each probe in flight takes a thread.
-	wideSearch, fewSearches = 12, 4
-	probeWait               = 600 * time.Millisecond
+	// fewSearches is how many searches may be wide at once. Each probe in flight takes a thread.
+	fewSearches = 4
+	probeWait   = 600 * time.Millisecond
 )
 
 // A method sends one packet that may not be fragmented, and returns nil if the host answers it. EMSGSIZE means that a router
@@ -174,34 +177,51 @@ func answered(ctx context.Context, to netip.AddrPort) *method {
 	return nil
 }
 
-// search finds the largest packet up to limit that reaches a host which answers small probes. A lost probe takes a timeout, so each
-// round splits the range several ways.
-func (m method) search(ctx context.Context, to netip.Addr, limit, ways int) facts.Measured {
-	out := facts.Measured{Size: smallest, Method: m.name}
-	if m.slow {
-		ways = 2
+// search finds the largest packet up to limit that reaches a host which answers small probes. A lost probe takes a timeout, so a wide
+// search sends the probes of a round together.
+func (m method) search(ctx context.Context, to netip.Addr, limit int, wide bool) facts.Measured {
+	var reported atomic.Bool
+	passes := func(size int) bool {
+		if ctx.Err() != nil {
+			return false
+		}
+		err := m.try(to, size)
+		if errors.Is(err, unix.EMSGSIZE) {
+			reported.Store(true)
+		}
+		return err == nil
 	}
-	for sizes, bad := []int{limit}, limit+1; len(sizes) > 0 && ctx.Err() == nil; {
-		var probing sync.WaitGroup
-		results := make([]error, len(sizes))
-		for i, size := range sizes {
-			probing.Go(func() { results[i] = m.try(to, size) })
-		}
-		probing.Wait()
-		for i, size := range sizes {
-			if results[i] == nil {
-				out.Size = size
-			}
-		}
-		for i, size := range sizes {
-			if size > out.Size {
-				bad, out.Reported = min(bad, size), out.Reported || errors.Is(results[i], unix.EMSGSIZE)
-			}
-		}
-		sizes = nil
-		for step, size := (bad-out.Size+ways-1)/ways, out.Size; size+step < bad; size += step {
-			sizes = append(sizes, size+step)
-		}
+	if passes(limit) {
+		return facts.Measured{Size: limit, Method: m.name}
 	}
-	return out
+	round := together
+	if m.slow || !wide {
+		round = inTurn
+	}
+	size := pathmtu.Largest(limit-1, func(sizes []int) int { return round(sizes, passes) })
+	return facts.Measured{Size: max(size, smallest), Method: m.name, Reported: reported.Load()}
+}
+
+// together returns the largest of some ascending sizes that passes, or 0.
+func together(sizes []int, passes func(size int) bool) int {
+	var probing sync.WaitGroup
+	passed := make([]int, len(sizes))
+	for i, size := range sizes {
+		probing.Go(func() {
+			if passes(size) {
+				passed[i] = size
+			}
+		})
+	}
+	probing.Wait()
+	return slices.Max(passed)
+}
+
+// inTurn is together with one probe at a time.
+func inTurn(sizes []int, passes func(size int) bool) int {
+	firstLost := sort.Search(len(sizes), func(i int) bool { return !passes(sizes[i]) })
+	if firstLost == 0 {
+		return 0
+	}
+	return sizes[firstLost-1]
 }

@@ -94,7 +94,7 @@ func probeRemotes(ctx context.Context, s *facts.Snapshot) map[netip.Addr]*facts.
 			})
 			ping := methods(0)[0]
 			if r.Answers = ping.try(to, smallest) == nil; r.Answers && ping.try(to, r.Route.MTU) != nil && searches.Add(1) <= fewSearches {
-				if m := ping.search(ctx, to, r.Route.MTU, wideSearch); m.Size < r.Route.MTU {
+				if m := ping.search(ctx, to, r.Route.MTU, true); m.Size < r.Route.MTU {
 					r.Carries = m
 				}
 			}

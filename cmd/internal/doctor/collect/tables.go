@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"net/netip"
+	"slices"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -33,7 +34,12 @@ func readTables(n *facts.Namespace) error {
 	}
 	var errRoutes error
 	n.Routes, errRoutes = nldump.BestEffort(func() ([]facts.Route, error) { return routes(h) })
-	return errors.Join(errAddresses, errRoutes, readNeighbors(h, n))
+	errNeighbors := readNeighbors(h, n)
+	// Docker creates its devices for IPv6 with the unspecified address, which the kernel does not report.
+	for _, l := range n.Tunnels() {
+		l.VXLAN.Six = l.VXLAN.Six || slices.ContainsFunc(n.Remotes(l.Index), netip.Addr.Is6)
+	}
+	return errors.Join(errAddresses, errRoutes, errNeighbors)
 }
 
 func routes(h *netlink.Handle) (out []facts.Route, err error) {

@@ -1,6 +1,8 @@
 package collect
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"maps"
 	"net/netip"
@@ -13,15 +15,20 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
 )
 
-// testTunnels pings through other programs' VXLAN devices. The targets are their static neighbours, which is how Flannel, Calico and
-// Docker announce what is behind a remote.
-func testTunnels(s *facts.Snapshot) []facts.TunnelTest {
+// Crossing is the way through another program's VXLAN device to one remote. Its targets are static neighbours of the device, which is how
+// Flannel, Calico and Docker announce what is behind a remote.
+type Crossing struct {
+	In     *facts.Namespace // has the device
+	Tunnel *facts.Link
+	Remote netip.Addr
+
+	from    *facts.Namespace
+	targets []netip.Addr
+}
+
+// Crossings returns those that have a sender and a target.
+func Crossings(s *facts.Snapshot) (out []Crossing) {
 	const targets = 3 // for each remote: a container may have just stopped
-	type job struct {
-		facts.TunnelTest
-		from *facts.Namespace
-	}
-	var jobs []*job
 	byInode := s.ByInode()
 	for _, n := range s.Namespaces() {
 		for _, l := range n.Tunnels() {
@@ -36,31 +43,98 @@ func testTunnels(s *facts.Snapshot) []facts.TunnelTest {
 				}
 			}
 			for _, remote := range slices.SortedFunc(maps.Keys(behind), netip.Addr.Compare) {
-				pinged := slices.SortedFunc(slices.Values(sample(behind[remote], targets)), netip.Addr.Compare)
-				jobs = append(jobs, &job{facts.TunnelTest{Namespace: n.Inode, Link: l.Index, Remote: remote, Pinged: pinged}, from})
+				some := slices.SortedFunc(slices.Values(sample(behind[remote], targets)), netip.Addr.Compare)
+				out = append(out, Crossing{In: n, Tunnel: l, Remote: remote, from: from, targets: some})
 			}
 		}
 	}
-	if len(jobs) > MaxHosts {
-		jobs = sample(jobs, MaxHosts)
+	return out
+}
+
+// ping takes the path of the containers' packets. That may be narrower than the path of a ping to the remote: a hop may limit only UDP.
+func (c Crossing) ping() method {
+	return method{name: "ping through " + c.In.Title(), send: func(to netip.Addr, size int) error {
+		return Enter(c.from, func() error { return echo(to, size) })
+	}}
+}
+
+// Passes sends pings of a size through the tunnel. answers is false if not even small ones come back.
+func (c Crossing) Passes(size int) (passes, answers bool) {
+	target, answers := c.answering()
+	if !answers {
+		return false, false
 	}
-	var (
-		probing sync.WaitGroup
-		out     []facts.TunnelTest
-	)
-	for _, j := range jobs {
-		probing.Go(func() {
-			if err := pingAny(j.from, j.Pinged); err == nil {
-				j.Answered = true
-			} else if !errors.Is(err, os.ErrDeadlineExceeded) { // it was not sent
-				j.Pinged = nil
-			}
-		})
+	ping := c.ping()
+	if ping.try(target, size) == nil {
+		return true, true
+	}
+	return false, ping.try(target, smallest) == nil // the target may have stopped meanwhile
+}
+
+func (c Crossing) answering() (netip.Addr, bool) {
+	i := slices.IndexFunc(c.targets, func(a netip.Addr) bool { return c.ping().try(a, smallest) == nil })
+	if i < 0 {
+		return netip.Addr{}, false
+	}
+	return c.targets[i], true
+}
+
+// Narrower returns the size of the path to the remote if the tunnel shows that it carries less than pathMTU. It is zero otherwise.
+func (c Crossing) Narrower(ctx context.Context, pathMTU int) facts.Measured {
+	target, answers := c.answering()
+	if !answers {
+		return facts.Measured{}
+	}
+	ping, full := c.ping(), c.Tunnel.Full(pathMTU)
+	found := ping.search(ctx, target, full, true)
+	if found.Size == full || ctx.Err() != nil {
+		return facts.Measured{}
+	}
+	// A target that stops during the search looks like a narrow path too.
+	if ping.try(target, found.Size+1) == nil || ping.try(target, found.Size) != nil {
+		return facts.Measured{}
+	}
+	found.Size += c.Tunnel.Overhead()
+	return found
+}
+
+// narrowBySwarm lowers the sizes of the paths in s.Remotes by what a few of a Swarm's overlays carry.
+func narrowBySwarm(ctx context.Context, s *facts.Snapshot) {
+	byRemote := map[netip.Addr]Crossing{}
+	for _, c := range Crossings(s) {
+		if c.Tunnel.VXLAN.Swarm && s.Remotes[c.Remote] != nil && s.Remotes[c.Remote].NoRoute == "" && tunnelAnswers(s, c) {
+			byRemote[c.Remote] = c
+		}
+	}
+	var probing sync.WaitGroup
+	for _, c := range sample(slices.Collect(maps.Values(byRemote)), fewSearches) {
+		r := s.Remotes[c.Remote]
+		probing.Go(func() { r.Carries = r.Carries.Or(c.Narrower(ctx, cmp.Or(r.Carries.Size, r.Route.MTU))) })
 	}
 	probing.Wait()
-	for _, j := range jobs {
-		if j.Pinged != nil {
-			out = append(out, j.TunnelTest)
+}
+
+func tunnelAnswers(s *facts.Snapshot, c Crossing) bool {
+	return slices.ContainsFunc(s.Tunnels, func(t facts.TunnelTest) bool { return t.Answered && t.Namespace == c.In.Inode && t.Remote == c.Remote })
+}
+
+// testTunnels sends small pings through other programs' VXLAN devices.
+func testTunnels(s *facts.Snapshot) []facts.TunnelTest {
+	all := Crossings(s)
+	if len(all) > MaxHosts {
+		all = sample(all, MaxHosts)
+	}
+	var probing sync.WaitGroup
+	errs := make([]error, len(all))
+	for i, c := range all {
+		probing.Go(func() { errs[i] = pingAny(c.from, c.targets) })
+	}
+	probing.Wait()
+	var out []facts.TunnelTest
+	for i, c := range all {
+		wasSent := errs[i] == nil || errors.Is(errs[i], os.ErrDeadlineExceeded)
+		if wasSent {
+			out = append(out, facts.TunnelTest{Namespace: c.In.Inode, Link: c.Tunnel.Index, Remote: c.Remote, Pinged: c.targets, Answered: errs[i] == nil})
 		}
 	}
 	return out

@@ -129,6 +129,19 @@ func (d *Daemon) SetVTEP(status vtep.Status, networks []vtep.NetworkStatus, drop
 	}
 }
 
+// Probed returns what the daemon's path probes have measured, by the remote address.
+func Probed(paths []vtep.PathStatus) map[netip.Addr]Measured {
+	out := map[netip.Addr]Measured{}
+	for _, p := range paths {
+		for _, c := range p.Candidates {
+			if p.Settled && c.Chosen && c.State == pathmtu.StateReachable.String() {
+				out[c.Remote] = Measured{Size: int(c.PathMTU), Method: "overlayd's path probes", Reported: !c.Untold}
+			}
+		}
+	}
+	return out
+}
+
 // SetRoutes fills OnLink and Outside for the Paths that need them. Either function may be nil.
 func (d *Daemon) SetRoutes(onLink func(netip.Addr) bool, outside func(peer []netip.Addr) (problem, remedy string)) {
 	d.OnLink, d.Outside = map[netip.Addr]bool{}, map[netip.Addr]Cause{}

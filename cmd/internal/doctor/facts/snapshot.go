@@ -82,6 +82,15 @@ type Measured struct {
 	Reported bool // a router reports larger packets
 }
 
+// Or returns the narrower of two measurements of one path, or m if they agree. The narrowest evidence wins, because a hop may limit
+// only some kinds of packets.
+func (m Measured) Or(other Measured) Measured {
+	if other.Size > 0 && (m.Size == 0 || other.Size < m.Size) {
+		return other
+	}
+	return m
+}
+
 // Path is the path to a host that the user has named.
 type Path struct {
 	Name    string

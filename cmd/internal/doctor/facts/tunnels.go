@@ -40,6 +40,9 @@ func (l *Link) Fits(pathMTU int) int {
 	return size
 }
 
+// Full returns the largest inner packet that a tunnel device takes, and that fits a path.
+func (l *Link) Full(pathMTU int) int { return min(l.MTU, l.Fits(pathMTU)) }
+
 // SwarmTunnel returns the VXLAN device of one of Docker's overlay networks, or nil if n is none.
 func (n *Namespace) SwarmTunnel() *Link {
 	return n.find(func(l Link) bool { return l.VXLAN != nil && l.VXLAN.Swarm })

@@ -61,8 +61,14 @@ type sizes struct {
 func tooWide(snapshot *facts.Snapshot, r *report) {
 	s := &sizes{Snapshot: snapshot, named: narrowest(snapshot.Paths), found: map[limit]*oversize{}}
 	paths := slices.Clone(s.Paths)
+	var probed map[netip.Addr]facts.Measured
+	if s.Daemon != nil {
+		probed = facts.Probed(s.Daemon.Paths)
+	}
 	for _, a := range slices.SortedFunc(maps.Keys(s.Remotes), netip.Addr.Compare) {
-		paths = append(paths, facts.Path{Name: a.String(), Address: a, Remote: *s.Remotes[a]})
+		p := facts.Path{Name: a.String(), Address: a, Remote: *s.Remotes[a]}
+		p.Carries = p.Carries.Or(probed[a])
+		paths = append(paths, p)
 	}
 	s.narrow = narrowest(paths)
 	if s.uplink.device, s.uplink.size = s.Host.Uplink(); s.uplink.size == 0 && s.narrow != nil {
@@ -235,7 +241,7 @@ func (s *sizes) bridgeCommands(n *facts.Namespace, bridge *facts.Link, size int)
 
 // overlays checks the VXLAN devices of a Swarm. Each is a port of a bridge in a namespace of its own.
 func (s *sizes) overlays(r *report) {
-	size, o := s.under(s.uplink, s.narrow)
+	size, o := s.under(s.dataPath(), s.narrow)
 	byInode := s.ByInode()
 	for _, n := range s.Inner {
 		for _, l := range n.Tunnels() {
@@ -251,6 +257,27 @@ func (s *sizes) overlays(r *report) {
 			}
 		}
 	}
+}
+
+// dataPath returns the device by which a Swarm's overlays leave. With --data-path-addr that is not the uplink.
+func (s *sizes) dataPath() limit {
+	for _, n := range s.Inner {
+		if n.SwarmTunnel() == nil {
+			continue
+		}
+		for _, a := range n.Remotes(n.SwarmTunnel().Index) {
+			r := s.Remotes[a]
+			if r == nil || r.NoRoute != "" {
+				continue
+			}
+			device := s.Host.Named(r.Route.Device)
+			if device == nil || device.Name == s.uplink.device {
+				return s.uplink
+			}
+			return limit{device.Name, device.MTU}
+		}
+	}
+	return s.uplink
 }
 
 // limited reports whether the routes of the containers keep their packets within a size.

@@ -16,6 +16,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
 
 // Size is the result of a test with full-size packets.
@@ -82,16 +83,7 @@ func (p *Probe) TryFullSize(ctx context.Context, to netip.Addr) (Size, error) {
 	if s.Loss = ping.queued(); s.Loss != nil {
 		return s, nil
 	}
-	const parts = 12
-	for limit := s.Full; limit-s.Largest > 1 && ctx.Err() == nil; {
-		var sizes []int
-		step := (limit - s.Largest + parts - 1) / parts
-		for size := s.Largest + step; size < limit; size += step {
-			sizes = append(sizes, size)
-		}
-		s.Largest = max(s.Largest, round(sizes...))
-		limit = min(limit, s.Largest+step)
-	}
+	s.Largest = max(small, pathmtu.Largest(s.Full-1, func(sizes []int) int { return round(sizes...) }))
 	// The larger pings go first, so that a rate limit favours them.
 	sizes := slices.Repeat([]int{s.Largest + 1, s.Largest}, boundaryPings)
 	back := burst(sizes, func(back []int) bool { return slices.Contains(back, s.Largest+1) })

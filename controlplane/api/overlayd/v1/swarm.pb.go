@@ -288,6 +288,8 @@ type ProtectDockerResponse struct {
 	Basis         string                 `protobuf:"bytes,3,opt,name=basis,proto3" json:"basis,omitempty"`                     // where that size comes from
 	Changes       []string               `protobuf:"bytes,4,rep,name=changes,proto3" json:"changes,omitempty"`                 // what was changed, or would be
 	Silent        []string               `protobuf:"bytes,5,rep,name=silent,proto3" json:"silent,omitempty"`                   // addresses of the nodes that answered no probe
+	Verified      []string               `protobuf:"bytes,6,rep,name=verified,proto3" json:"verified,omitempty"`               // the networks through which a full-size packet has passed afterwards, each in a phrase
+	Unverified    []string               `protobuf:"bytes,7,rep,name=unverified,proto3" json:"unverified,omitempty"`           // the networks for which that is unknown, each with the reason
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -357,6 +359,20 @@ func (x *ProtectDockerResponse) GetSilent() []string {
 	return nil
 }
 
+func (x *ProtectDockerResponse) GetVerified() []string {
+	if x != nil {
+		return x.Verified
+	}
+	return nil
+}
+
+func (x *ProtectDockerResponse) GetUnverified() []string {
+	if x != nil {
+		return x.Unverified
+	}
+	return nil
+}
+
 var File_overlayd_v1_swarm_proto protoreflect.FileDescriptor
 
 const file_overlayd_v1_swarm_proto_rawDesc = "" +
@@ -376,13 +392,17 @@ const file_overlayd_v1_swarm_proto_rawDesc = "" +
 	"\x14ProtectDockerRequest\x12\x10\n" +
 	"\x03off\x18\x01 \x01(\bR\x03off\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x10\n" +
-	"\x03mtu\x18\x03 \x01(\rR\x03mtu\"\x8a\x01\n" +
+	"\x03mtu\x18\x03 \x01(\rR\x03mtu\"\xc6\x01\n" +
 	"\x15ProtectDockerResponse\x12\x0e\n" +
 	"\x02on\x18\x01 \x01(\bR\x02on\x12\x19\n" +
 	"\bpath_mtu\x18\x02 \x01(\rR\apathMtu\x12\x14\n" +
 	"\x05basis\x18\x03 \x01(\tR\x05basis\x12\x18\n" +
 	"\achanges\x18\x04 \x03(\tR\achanges\x12\x16\n" +
-	"\x06silent\x18\x05 \x03(\tR\x06silent2\x81\x02\n" +
+	"\x06silent\x18\x05 \x03(\tR\x06silent\x12\x1a\n" +
+	"\bverified\x18\x06 \x03(\tR\bverified\x12\x1e\n" +
+	"\n" +
+	"unverified\x18\a \x03(\tR\n" +
+	"unverified2\x81\x02\n" +
 	"\fSwarmService\x12P\n" +
 	"\vFollowSwarm\x12\x1f.overlayd.v1.FollowSwarmRequest\x1a .overlayd.v1.FollowSwarmResponse\x12G\n" +
 	"\bGetSwarm\x12\x1c.overlayd.v1.GetSwarmRequest\x1a\x1d.overlayd.v1.GetSwarmResponse\x12V\n" +
