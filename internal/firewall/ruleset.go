@@ -188,6 +188,20 @@ func (c *Chain) Jumps(p Packet) []Jump {
 	return w.jumps
 }
 
+// Drop is a rule that may drop a packet.
+type Drop struct {
+	Rule
+	Certain bool
+	Path    []string // the chains from the base chain to that of the rule
+}
+
+// Drops returns the rules below a base chain that may drop a packet. The chain's policy is not among them.
+func (c *Chain) Drops(p Packet) []Drop {
+	w := newWalk(p)
+	w.enter(c)
+	return w.drops
+}
+
 // Or returns the worse of two results, or r if they are equally bad.
 func (r Result) Or(o Result) Result {
 	if !r.Dropped && (o.Dropped || o.Unsure && !r.Unsure) {
@@ -228,7 +242,9 @@ type walk struct {
 	// mayHaveLeft is set while the walk is in rules that an earlier verdict may have let the packet skip.
 	mayHaveLeft bool
 	rules       int
+	path        []string // the chains that the walk is in
 	jumps       []Jump
+	drops       []Drop
 }
 
 func newWalk(p Packet) *walk {
@@ -303,7 +319,11 @@ func (w *walk) enter(c *Chain) {
 // chain evaluates a chain. reached says how certain it is that the packet gets there.
 func (w *walk) chain(name string, reached truth, depth int) (out outcomes) {
 	callerMayHaveLeft := w.mayHaveLeft
-	defer func() { w.mayHaveLeft = callerMayHaveLeft }()
+	w.path = append(w.path, name)
+	defer func() {
+		w.mayHaveLeft = callerMayHaveLeft
+		w.path = w.path[:len(w.path)-1]
+	}()
 	for i, r := range w.base.Table.chains[name] {
 		w.mayHaveLeft = callerMayHaveLeft || out.accept != nil || out.returns
 		e := &evaluation{walk: w, holds: yes, reached: reached, rule: Rule{Base: w.base, Chain: name, Number: i + 1, Comment: r.comment}}
@@ -383,6 +403,8 @@ func (e *evaluation) take(v verdict, depth int) (o outcomes, continues bool) {
 		o.accept = &e.rule
 	case codeDrop:
 		o.drop = &e.rule
+		certain := e.holds == yes && e.reached == yes && !e.mayHaveLeft
+		e.drops = append(e.drops, Drop{Rule: e.rule, Certain: certain, Path: slices.Clone(e.path)})
 	case unix.NFT_RETURN:
 		o.returns = true
 	case unix.NFT_JUMP, unix.NFT_GOTO:

@@ -18,3 +18,8 @@ record kube_proxy 'iptables -t nat -N KUBE-SERVICES; iptables -t nat -A PREROUTI
 record input_closed 'iptables -P INPUT DROP; iptables -A INPUT -m conntrack --ctstate ESTABLISHED -j ACCEPT; iptables -A INPUT -p udp --dport 8472 -j ACCEPT'
 record forward_port 'iptables -A FORWARD -m conntrack --ctstate INVALID -j DROP; iptables -A FORWARD -p tcp --dport 5432 -j DROP'
 record own_isolation 'nft "table inet overlayd-nat { chain forward { type filter hook forward priority 0; tcp dport 5432 drop; }; }"'
+mesh='iptables -P FORWARD DROP; iptables -N DOCKER-USER; iptables -A FORWARD -j DOCKER-USER; iptables -A FORWARD -i docker_gwbridge -j ACCEPT
+	iptables -A FORWARD -m conntrack --ctstate ESTABLISHED -j ACCEPT; iptables -t nat -A POSTROUTING -j MASQUERADE --random-fully; iptables -A DOCKER-USER'
+record mesh_by_bridge "$mesh -i eth0 -o docker_gwbridge -p tcp --dport 8080 -j DROP"
+record mesh_by_client "$mesh -i eth0 ! -s 198.51.100.0/24 -p tcp --dport 8080 -j DROP"
+record mesh_by_subnet "$mesh -d 10.244.1.0/24 -s 198.51.100.0/24 -j RETURN; iptables -A DOCKER-USER -i eth0 -j DROP"
