@@ -34,6 +34,7 @@ import (
 // A network driver cannot give a container a DNS server, and Docker's embedded one knows only its own engine. So a front listens
 // in the container, and a DNAT rule sends it the queries for the embedded server. It answers for services and for containers of
 // other hosts, and passes all else on. The rule belongs to a socket of the daemon: without a daemon, Docker answers again.
+// lease.go does the same for a daemon that hangs.
 
 var embedded = netip.MustParseAddrPort("127.0.0.11:53")
 
@@ -72,7 +73,11 @@ func NewFronts(s *Servers, local *inventory.Inventory, store *fdstore.Store, h *
 	f := new(Fronts)
 	f.set.Open = func(key sidecar.Key, ns *link.Namespace) (sidecar.Worker[frontSpec], error) {
 		w := &front{servers: s, local: local, path: key.Path, ns: ns, opened: time.Now(), slot: store.Slot("front" + filepath.Base(key.Path))}
-		if err := w.open(); err != nil {
+		err := w.open()
+		if err == nil {
+			w.lease, err = newLease()
+		}
+		if err != nil {
 			w.Close(true)
 			return nil, err
 		}
@@ -102,6 +107,7 @@ type front struct {
 	udp    net.PacketConn
 	tcp    net.Listener
 	rule   io.Closer // the socket that owns the table
+	lease  *lease
 	server *names.Server
 
 	spec    atomic.Pointer[frontSpec]
@@ -192,6 +198,9 @@ func (f *front) Apply(spec frontSpec) (err error) {
 
 func (f *front) Close(bool) {
 	f.slot.Release()
+	if f.lease != nil {
+		f.lease.close()
+	}
 	if f.rule != nil {
 		_ = f.rule.Close() // first, so that new queries go to Docker
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/internal/nsfile"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
@@ -167,7 +168,7 @@ func (v *visit[T]) enter(key Key, open func(Key, *link.Namespace) (Worker[T], er
 	if !strings.Contains(path, "/") {
 		path = filepath.Join("/run/netns", path)
 	}
-	file, _ := os.Stat(path) // nil if it is gone
+	file, _ := os.Stat(nsfile.Resolve(path)) // nil if it is gone
 	if v.worker != nil && os.SameFile(file, v.file) {
 		return nil
 	}
@@ -176,7 +177,7 @@ func (v *visit[T]) enter(key Key, open func(Key, *link.Namespace) (Worker[T], er
 	if err != nil {
 		return nil // the agent reports containers that it cannot reach
 	}
-	v.file, _ = os.Stat(path) // again, because Docker mounts the namespace over an empty file
+	v.file, _ = os.Stat(nsfile.Resolve(path)) // again, because Docker mounts the namespace over an empty file
 	if key.Cookie == 0 || ns.ID() == key.Cookie {
 		err = ns.Do(func() (err error) { v.worker, err = open(key, ns); return err })
 	}
