@@ -137,11 +137,31 @@ func (p *Plugin) join(ctx context.Context, in *joinRequest) (any, error) {
 		return nil, err
 	}
 	out := map[string]any{"InterfaceName": map[string]string{"SrcName": device, "DstPrefix": "eth"}}
+	var routes []map[string]any
 	if resolver.IsValid() {
-		const onLink = 1
-		out["StaticRoutes"] = []map[string]any{{"Destination": netip.PrefixFrom(resolver, resolver.BitLen()).String(), "RouteType": onLink}}
+		routes = append(routes, onLinkRoute(netip.PrefixFrom(resolver, resolver.BitLen())))
+	}
+	if c, ok := p.cluster.(multicaster); ok && c.TakesMulticast(id, in.SandboxKey) {
+		routes = append(routes, onLinkRoute(multicastGroups))
+	}
+	if len(routes) > 0 {
+		out["StaticRoutes"] = routes
 	}
 	return out, nil
+}
+
+// multicastGroups needs a route, because the default route leads to Docker's own bridge. IPv6 has such a route on each interface.
+var multicastGroups = netip.MustParsePrefix("224.0.0.0/4")
+
+// multicaster is a Cluster whose networks carry multicast.
+type multicaster interface {
+	// TakesMulticast reports whether a connected endpoint gets its container's route to multicastGroups. The engine fails on a second one.
+	TakesMulticast(endpoint, netns string) bool
+}
+
+func onLinkRoute(to netip.Prefix) map[string]any {
+	const onLink = 1
+	return map[string]any{"Destination": to.String(), "RouteType": onLink}
 }
 
 // deleteEndpoint removes the interface. One created by an earlier process is removed when its address is released.

@@ -47,6 +47,21 @@ func (d Driver) Connect(ctx context.Context, id, device, netns string) (netip.Ad
 	return resolver, err
 }
 
+// TakesMulticast gives the route to the container's first network that wants it.
+func (d Driver) TakesMulticast(id, netns string) bool {
+	takes := false
+	for _, r := range d.networks.Agent.Table.All() {
+		if !r.Handover || r.Vacated() || r.NetNS != netns || !routesMulticast(d.tables().Network(r.Network)) {
+			continue
+		}
+		if r.ID != id && r.Key != id {
+			return false
+		}
+		takes = true
+	}
+	return takes
+}
+
 // AcceptNetwork refuses what the cluster would refuse, because only the errors of the driver reach the user.
 func (d Driver) AcceptNetwork(ctx context.Context, n *dockerapi.Network) error {
 	if _, err := settingsOf(n); err != nil {

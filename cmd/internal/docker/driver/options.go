@@ -20,6 +20,8 @@ import (
 
 const (
 	optionMTU = "com.docker.network.driver.mtu"
+	// optionMulticast, if it is false, leaves multicast to the container's default route.
+	optionMulticast = "overlayd.multicast-route"
 	// LabelOrigin marks the copy of a Docker network on another engine. Its value is the ID of the original.
 	LabelOrigin = "overlayd.origin"
 )
@@ -41,6 +43,10 @@ func settingsOf(n *dockerapi.Network) (*statev1.CreateNetwork, error) {
 	for _, key := range slices.Sorted(maps.Keys(n.Options)) {
 		switch key {
 		case "encrypted", dockerapi.StackOption, "com.docker.network.enable_ipv4", "com.docker.network.enable_ipv6":
+		case optionMulticast:
+			if value := n.Options[key]; value != "true" && value != "false" {
+				return nil, fmt.Errorf("the option %s=%.32q is not usable: give true or false", key, value)
+			}
 		case optionMTU:
 			size, err := overlayMTU(n.Options[key], create.Encrypted)
 			if err != nil {
@@ -48,7 +54,7 @@ func settingsOf(n *dockerapi.Network) (*statev1.CreateNetwork, error) {
 			}
 			create.Mtu = uint32(size)
 		default:
-			return nil, fmt.Errorf("the driver option %.64q is unknown: remove it; overlayd knows encrypted and %s", key, optionMTU)
+			return nil, fmt.Errorf("the driver option %.64q is unknown: remove it; overlayd knows encrypted, %s and %s", key, optionMTU, optionMulticast)
 		}
 	}
 	return create, nil
@@ -69,13 +75,21 @@ func overlayMTU(text string, encrypted bool) (mtu.OverlayMTU, error) {
 	return mtu.OverlayOf(path, mtu.IPv4)
 }
 
+// routesMulticast reports whether the containers of a network send IPv4 multicast to it by default. n may be nil.
+func routesMulticast(n *statev1.Network) bool {
+	return n != nil && convert.IPv4Subnet(n).IsValid() && !slices.Contains(n.Docker.GetOptions(), optionMulticast+"=false")
+}
+
 // OriginID returns the ID under which the cluster has a Docker network.
 func OriginID(n *dockerapi.Network) string { return cmp.Or(n.Labels[LabelOrigin], n.ID) }
 
 // originOf returns what other engines need to copy a network.
 func originOf(n *dockerapi.Network, swarm string) (*statev1.DockerNetwork, error) {
 	o := &statev1.DockerNetwork{Id: OriginID(n), Name: n.Name, Swarm: swarm}
-	if swarm != "" {
+	if swarm != "" { // the Swarm creates the network on each engine, so only the driver's own setting has to be stored
+		if n.Options[optionMulticast] == "false" {
+			o.Options = []string{optionMulticast + "=false"}
+		}
 		return o, nil
 	}
 	o.Labels, o.Options = pairs(n.Labels), pairs(n.Options)
