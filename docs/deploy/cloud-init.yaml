@@ -1,5 +1,6 @@
 #cloud-config
-# Joins a host to the cluster at its first boot, for example in an autoscaling group. Replace these placeholders:
+# Joins a host to the cluster at its first boot, for example in an autoscaling group. A worker of a Swarm needs
+# cloud-init-setup.yaml or cloud-init-protect.yaml instead. Replace these placeholders:
 #   <URL>     location of the static binaries overlayd and overlayctl, and of overlayd.service from this folder
 #   <SHA256>  checksum of each file
 #   <TOKEN>   output of `overlayctl token show worker --quiet`. Anyone who can read it can join, so use a secret store if you

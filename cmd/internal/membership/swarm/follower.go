@@ -70,6 +70,8 @@ type view struct {
 	undecided bool   // there is no record
 	following bool
 	waiting   bool // a removal waits for time to pass
+
+	withoutPlugin withoutPlugin
 }
 
 // New returns a Follower, and lets it answer the managers. Pass the engine's events to Observe, and call Run.
@@ -97,15 +99,19 @@ func (f *Follower) Observe(e dockerapi.Event) {
 	}
 }
 
-// Findings suggests following a Swarm, unless the operator has chosen. f may be nil.
+// Findings names the Swarm's nodes without the plugin. It suggests following a Swarm, unless the operator has chosen. f may be nil.
 func (f *Follower) Findings() []*overlaydv1.Finding {
-	if f == nil || !f.view.Load().undecided || f.cfg.Cluster.LocalView().GetRaft() == nil {
+	if f == nil || f.cfg.Cluster.LocalView().GetRaft() == nil {
 		return nil
 	}
-	return []*overlaydv1.Finding{{
+	v := f.view.Load()
+	if !v.undecided {
+		return v.withoutPlugin.findings()
+	}
+	return append(v.withoutPlugin.findings(), &overlaydv1.Finding{
 		Weight: api.WeightNotice, Check: "swarm_not_followed", Problem: "the cluster does not follow the nodes of the Docker Swarm",
 		Effect: "each `docker node promote`, `demote` and `rm` has to be repeated with overlayctl", Remedy: "run `overlayctl docker follow`",
-	}}
+	})
 }
 
 // Run reconciles until ctx ends.
@@ -121,6 +127,9 @@ func (f *Follower) Run(ctx context.Context) {
 			return idlePause // a manager asks this worker when it needs something
 		}
 		v, err := f.pass(ctx)
+		if v.swarm != "" {
+			v.withoutPlugin = f.findWithoutPlugin(ctx, v.swarm)
+		}
 		if f.view.Store(&v); err == nil {
 			failing = time.Time{}
 			f.cfg.Health.Set(followCheck, "", nil)
@@ -144,10 +153,15 @@ func (f *Follower) watchCluster(ctx context.Context) {
 	w := f.cfg.Cluster.Watch()
 	defer w.Close()
 	for u, err := w.Next(ctx); err == nil; u, err = w.Next(ctx) {
-		if u.Reset || slices.ContainsFunc(u.Deltas, func(d *statev1.Delta) bool { return d.Node != nil || d.RemovedNode != "" }) && f.cfg.Cluster.LocalView().GetRaft() != nil {
+		if u.Reset || slices.ContainsFunc(u.Deltas, concernsFollower) && f.cfg.Cluster.LocalView().GetRaft() != nil {
 			f.notify()
 		}
 	}
+}
+
+// concernsFollower includes networks, because the first and the last one of a Swarm decide whether its nodes need the plugin.
+func concernsFollower(d *statev1.Delta) bool {
+	return d.Node != nil || d.RemovedNode != "" || d.Network != nil || d.RemovedNetwork != ""
 }
 
 func (f *Follower) pass(ctx context.Context) (v view, err error) {
