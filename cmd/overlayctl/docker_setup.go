@@ -20,6 +20,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/internal/route"
 )
 
 // bootTime is how long a setup with a token waits for the daemon and the engine, which cloud-init may just have installed.
@@ -154,8 +155,12 @@ func (s *dockerSetup) inspect(ctx context.Context) (_ *overlaydv1.ClusterStatus,
 // enterCluster creates or joins a cluster, unless this host is in one. It returns this node.
 func (s *dockerSetup) enterCluster(ctx context.Context, status *overlaydv1.ClusterStatus) (*overlaydv1.Node, error) {
 	advertise := s.place.advertise
-	if a, err := netip.ParseAddr(s.swarm.NodeAddr); err == nil && !a.IsLoopback() && len(advertise) == 0 {
-		advertise = []string{s.swarm.NodeAddr} // the other hosts reach this one there
+	if len(advertise) == 0 && status.GetClusterId() == "" {
+		var err error
+		advertise, err = s.swarmAddress(ctx)
+		if err != nil {
+			return nil, err
+		}
 	}
 	switch {
 	case status.GetClusterId() != "":
@@ -185,6 +190,53 @@ func (s *dockerSetup) enterCluster(ctx context.Context, status *overlaydv1.Clust
 		s.follow(ctx)
 	}
 	return res.GetNode(), err
+}
+
+// swarmAddress returns the address at which Docker's overlay reaches this host, if it is in a Swarm. The containers' traffic then
+// stays on the network that the operator has chosen for it.
+func (s *dockerSetup) swarmAddress(ctx context.Context) ([]string, error) {
+	management, err := netip.ParseAddr(s.swarm.NodeAddr)
+	if err != nil || management.IsLoopback() {
+		return nil, nil
+	}
+	advertised, errPeers := s.docker.OverlayPeers(ctx)
+	data, err := s.docker.DataPathAddresses(ctx)
+	if err := cmp.Or(errPeers, err); err != nil {
+		return nil, fmt.Errorf("the engine does not tell the address of its data path: give that address with --advertise: %w", err)
+	}
+	address := dataPathAddress(management, advertised, data, sourceFor)
+	if address != management {
+		s.say("The Swarm has a data path of its own, so overlayd uses %v too.", address)
+	}
+	return []string{address.String()}, nil
+}
+
+// dataPathAddress finds this host's value of --data-path-addr among the data path addresses of some nodes. If those lack this host, it
+// takes the source of the route to another node's.
+func dataPathAddress(management netip.Addr, advertised, data []netip.Addr, source func(to netip.Addr) netip.Addr) netip.Addr {
+	if slices.Contains(data, management) {
+		return management
+	}
+	for _, a := range data {
+		if source(a) == a {
+			return a
+		}
+	}
+	for _, a := range data {
+		if !slices.Contains(advertised, a) && source(a).IsValid() {
+			return source(a)
+		}
+	}
+	return management
+}
+
+// sourceFor returns an invalid address without a route.
+func sourceFor(to netip.Addr) netip.Addr {
+	r, err := route.Lookup(route.Flow{Dst: to})
+	if err != nil {
+		return netip.Addr{}
+	}
+	return r.Src
 }
 
 // follow makes a new cluster follow the Swarm. The cluster works without that, so a failure does not end the setup.
@@ -269,14 +321,13 @@ func (s *dockerSetup) advise(ctx context.Context, self *overlaydv1.Node) error {
 		line("each other host", res.Tokens.GetWorker())
 	}
 	s.say("\nOpen these ports between the hosts: %d/tcp, %d/tcp, %[2]d/udp and %d/udp.", self.ControlPort, self.GossipPort, self.VxlanPort)
-	driver, file, remove := docker.Driver(s.driver), "Compose", "docker compose down"
 	if s.swarm.Member() {
-		driver, file, remove = dockerapi.StackDriver, "stack", "docker stack rm"
+		s.say("Then run `overlayctl docker migrate`, which moves running services without removing them.")
+		s.say("For a new stack, set `driver: %s` for the networks of its file.", dockerapi.StackDriver)
+		return nil
 	}
-	s.say("Then set `driver: %s` for the networks of your %s file.\nDocker does not change a network that exists, so run `%s` first.", driver, file, remove)
-	if s.swarm.Member() {
-		s.say("Or run `overlayctl docker migrate`, which moves running services without removing them.")
-	}
+	s.say("Then set `driver: %s` for the networks of your Compose file.", docker.Driver(s.driver))
+	s.say("Docker does not change a network that exists, so run `docker compose down` first.")
 	return nil
 }
 

@@ -1,8 +1,11 @@
 package main
 
 import (
+	"net/netip"
 	"strings"
 	"testing"
+
+	"github.com/overlayd/overlayd/cmd/internal/convert"
 )
 
 // The errors are those of Docker 28.
@@ -15,6 +18,27 @@ func TestPluginFix(t *testing.T) {
 	} {
 		if got := pluginFix(text, "/run/docker/plugins", true); !strings.Contains(got, want) {
 			t.Errorf("%s: %s", text, got)
+		}
+	}
+}
+
+func TestDataPathAddress(t *testing.T) {
+	addresses := func(text string) []netip.Addr { return convert.Addrs(strings.Fields(text)) }
+	source := func(to netip.Addr) netip.Addr {
+		b := to.As4()
+		b[3] = 1
+		return netip.AddrFrom4(b)
+	}
+	for data, want := range map[string]string{
+		"":                          "192.0.2.1",
+		"192.0.2.2":                 "192.0.2.1",
+		"192.0.2.1 198.51.100.2":    "192.0.2.1",
+		"198.51.100.1 198.51.100.2": "198.51.100.1",
+		"198.51.100.2":              "198.51.100.1", // this host has no container yet
+	} {
+		got := dataPathAddress(netip.MustParseAddr("192.0.2.1"), addresses("192.0.2.1 192.0.2.2"), addresses(data), source)
+		if got.String() != want {
+			t.Errorf("%s: got %v", data, got)
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"slices"
 	"strings"
 )
 
@@ -21,6 +22,7 @@ type Network struct {
 	Scope      string `json:",omitempty"`
 	Attachable bool   `json:",omitempty"`
 	Internal   bool   `json:",omitempty"` // its containers get no interface on Docker's own bridge
+	Ingress    bool   `json:",omitempty"` // it carries Docker's routing mesh
 	EnableIPv4 *bool  `json:",omitempty"` // nil = yes, which is all that engines before 28 know
 	EnableIPv6 bool
 	IPAM       *IPAM             `json:",omitempty"`
@@ -36,6 +38,20 @@ type ConfigFrom struct{ Network string }
 
 // Settings returns the name of the config-only network of n, or "".
 func (n *Network) Settings() string { return cmp.Or(n.ConfigFrom, new(ConfigFrom)).Network }
+
+// EncryptedOption is the driver option that turns encryption on, whatever its value.
+const EncryptedOption = "encrypted"
+
+// Encrypted reports whether an overlay network has EncryptedOption.
+func (n *Network) Encrypted() bool {
+	_, has := n.Options[EncryptedOption]
+	return has
+}
+
+// EncryptsIngress reports whether a Swarm with these networks encrypts its routing mesh.
+func EncryptsIngress(all []Network) bool {
+	return slices.ContainsFunc(all, func(n Network) bool { return n.Ingress && n.Encrypted() })
+}
 
 // IPAM is a network's IPAM driver and address pools.
 type IPAM struct {

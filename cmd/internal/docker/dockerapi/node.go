@@ -7,8 +7,11 @@ import (
 
 // Node is a node of a Swarm.
 type Node struct {
-	ID          string
-	Spec        struct{ Role string } // the desired one: "manager" or "worker"
+	ID   string
+	Spec struct {
+		Role         string // the desired one: "manager" or "worker"
+		Availability string // "active", "pause" or "drain"
+	}
 	Description struct {
 		Hostname string
 		Engine   struct {

@@ -80,7 +80,7 @@ func (a *applier) apply(ctx context.Context, s *snapshot, c *changes) {
 		a.failNetwork(x.network.Name, err)
 	}
 	if c.createIngress {
-		a.fail("", a.createIngress(ctx))
+		a.fail("", a.createIngress(ctx, c.encryptIngress))
 	}
 	for _, set := range c.services {
 		a.fail("service "+set.Service.Name, driver.Propose(ctx, a.Cluster, &statev1.Command{Kind: &statev1.Command_SetService{SetService: set}}))
@@ -188,13 +188,13 @@ func (a *applier) evict(ctx context.Context, e *statev1.Endpoint) error {
 
 // createIngress chooses a subnet far from those that a Swarm assigns, from 10.0.0.0 upward, and below the 10.255.0.0/16 of older
 // Swarms.
-func (a *applier) createIngress(ctx context.Context) error {
+func (a *applier) createIngress(ctx context.Context, encrypted bool) error {
 	t := a.Cluster.Tables()
 	err := errors.New("no subnet in 10.0.0.0/8 is free")
 	for second := byte(254); second >= 240; second-- {
 		subnet := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, second, 240}), 20)
 		if link.ShadowedRoute(subnet, "") == "" && driver.Conflict(t, []netip.Prefix{subnet}) == nil {
-			create := &statev1.CreateNetwork{Name: "swarm-ingress", Subnets: []string{subnet.String()}, WayOut: true, Ingress: true}
+			create := &statev1.CreateNetwork{Name: "swarm-ingress", Subnets: []string{subnet.String()}, WayOut: true, Ingress: true, Encrypted: encrypted}
 			err = driver.Propose(ctx, a.Cluster, &statev1.Command{Kind: &statev1.Command_CreateNetwork{CreateNetwork: create}})
 			break
 		}

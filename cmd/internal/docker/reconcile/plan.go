@@ -93,6 +93,7 @@ type changes struct {
 	removeNetworks []*statev1.Network
 	adopt          []adoption
 	createIngress  bool
+	encryptIngress bool // as Docker's is
 	services       []*statev1.SetService
 	newer          []*statev1.SetService // with options that raise the cluster version; last, because that asks all nodes
 	labelled       []string              // names of the services with a policy label, while a node may not know that label

@@ -167,6 +167,7 @@ func wantedRecords(s *snapshot, c *changes) (out []*statev1.SetService) {
 		for _, set := range records {
 			if set.Network = cmp.Or(set.Network, ingress.GetId()); set.Network == "" {
 				c.createIngress = true
+				c.encryptIngress = dockerapi.EncryptsIngress(s.swarm.networks)
 			} else {
 				out = append(out, set)
 			}
