@@ -39,8 +39,13 @@ func (a *app) dockerMigrateCommand() *cobra.Command {
 		Short: "Move a Swarm's services from Docker's overlay to overlayd while they serve",
 		Long: `migrate creates a twin of each overlay network on overlayd. It attaches the
 services to the twins, checks that they answer there, and detaches them from
-the old networks. Each service goes through two rolling updates. Without
-arguments, all overlay networks that are in use move.
+the old networks. That takes two rolling updates. A proxy and a service with one
+replica need only one, where that keeps all peers connected. Without arguments,
+all overlay networks that are in use move.
+
+The plan lists what holds now, such as a database's node and the encryption of
+the routing mesh. migrate keeps each of these, or refuses until you have fixed
+the cause or named the change with --accept.
 
 Run it on a Swarm manager, after overlayctl docker setup on every node. It shows
 its plan and asks before it acts. At the end it prints the changes for your
@@ -54,6 +59,11 @@ services back, midway or afterwards.`,
 			if m.Parallel < 1 || m.Timeout <= 0 {
 				return errors.New("--parallel and --timeout must be greater than 0")
 			}
+			for _, name := range m.Accept {
+				if err := migrate.CheckAccept(name); err != nil {
+					return err
+				}
+			}
 			m.Networks = args
 			m.Subnets, err = parseSubnets(d.subnets)
 			return err
@@ -66,6 +76,7 @@ services back, midway or afterwards.`,
 	f.BoolVar(&m.Rollback, "rollback", false, "move the services back to Docker's overlay")
 	f.BoolVar(&m.RerunJobs, "rerun-jobs", false, "move jobs too, which runs them again")
 	f.BoolVar(&m.NoCheck, "no-check", false, "do not check that the tasks answer on the new networks")
+	f.StringArrayVar(&m.Accept, "accept", nil, "accept a change that the plan refuses, by its `name` or kind; repeatable")
 	f.IntVar(&m.Parallel, "parallel", 4, "`number` of services that update at the same time")
 	f.DurationVar(&m.Timeout, "timeout", 5*time.Minute, "how long a service may go without a new running task")
 	f.StringArrayVar(&d.subnets, "subnet", nil, "subnet for the twin of a network, as `NETWORK=CIDR`; repeatable (default: from the Swarm's pool)")
@@ -94,6 +105,14 @@ func (d *dockerMigrate) run(ctx context.Context) error {
 	defer m.Cluster.Close()
 	if d.text = d.stdout; d.output.data() {
 		d.text = d.stderr
+	}
+	if !d.dryRun { // before the plan, which would blame the services that another run is updating
+		locked, release, err := m.Lock(ctx)
+		if err != nil {
+			return err
+		}
+		defer release()
+		ctx = locked
 	}
 	plan, err := m.Plan(ctx)
 	if err != nil {
@@ -131,6 +150,13 @@ func (d *dockerMigrate) carryOut(ctx context.Context, plan *migrate.Plan) (compl
 	d.migration.Report = func(text string) { d.say("%5.0f s  %s", d.now().Sub(start).Seconds(), printable.Line(text)) }
 	d.say("")
 	last, err := d.migration.Run(ctx, plan)
+	if errors.Is(context.Cause(ctx), migrate.ErrTakenOver) {
+		return false, context.Cause(ctx)
+	}
+	if errors.Is(err, migrate.ErrNotKept) {
+		d.printStacks(last)
+		return false, err
+	}
 	if err != nil {
 		if ctx.Err() != nil {
 			err = errors.New("interrupted; the Swarm finishes the updates that have started")

@@ -28,6 +28,7 @@ func (d *dockerMigrate) printPlan(p *migrate.Plan) {
 		d.printNetworks(p)
 		d.printServices(p)
 		d.printSteps(p)
+		d.printInvariants(p)
 	case len(p.Refusals) > 0:
 	case p.Rollback:
 		d.say("There is nothing to roll back.")
@@ -84,6 +85,17 @@ func (d *dockerMigrate) printSteps(p *migrate.Plan) {
 		fold(&out, begin, strings.Repeat(" ", len(begin)), strings.Join(names, ", "), d.width)
 	}
 	d.say("\n%s", strings.TrimSuffix(out.String(), "\n"))
+}
+
+// printInvariants lists those that the move keeps. The others are among the warnings and the problems.
+func (d *dockerMigrate) printInvariants(p *migrate.Plan) {
+	var kept []string
+	for _, x := range p.Invariants {
+		if x.Change == "" {
+			kept = append(kept, x.Holds+".")
+		}
+	}
+	d.paragraphs("Kept: ", kept...)
 }
 
 func (d *dockerMigrate) printStacks(p *migrate.Plan) {

@@ -55,11 +55,16 @@ func (m *Migration) Plan(ctx context.Context) (*Plan, error) {
 	if err != nil {
 		return nil, err
 	}
+	s.underlay, err = m.readUnderlay(ctx, s)
+	if err != nil {
+		return nil, err
+	}
 	return plan(s, m.Options), nil
 }
 
 // Run moves the networks of a plan without refusals. It plans again after each group of steps, so a service that appears meanwhile
-// moves too. It returns the last plan, whose warnings are those that still apply.
+// moves too. At the end it compares the running system with what it found at the start. It returns the last plan, whose warnings are
+// those that still apply.
 func (m *Migration) Run(ctx context.Context, approved *Plan) (*Plan, error) {
 	o := m.Options
 	o.Networks, o.Subnets = nil, map[string]netip.Prefix{}
@@ -67,10 +72,32 @@ func (m *Migration) Run(ctx context.Context, approved *Plan) (*Plan, error) {
 		o.Networks = append(o.Networks, n.From)
 		o.Subnets[n.From], _ = netip.ParsePrefix(n.Subnet) // an existing network may have none yet
 	}
+	s, err := m.readPatiently(ctx)
+	if err != nil {
+		return nil, err
+	}
+	before := m.observe(ctx, newPlanner(s, o), sources)
+	last, err := m.runSteps(ctx, o)
+	if err != nil || m.NoCheck {
+		return last, err
+	}
+	return last, m.verify(ctx, before)
+}
+
+// readPatiently outlasts an election in the Swarm.
+func (m *Migration) readPatiently(ctx context.Context) (s *snapshot, err error) {
+	err = retry(ctx, m.Timeout, func() error {
+		s, err = m.read(ctx)
+		return err
+	})
+	return s, err
+}
+
+func (m *Migration) runSteps(ctx context.Context, o Options) (*Plan, error) {
 	done := history{}
 	for {
-		var s *snapshot
-		if err := retry(ctx, m.Timeout, func() (err error) { s, err = m.read(ctx); return err }); err != nil {
+		s, err := m.readPatiently(ctx)
+		if err != nil {
 			return nil, err
 		}
 		p := plan(s, o)
@@ -137,7 +164,7 @@ func (m *Migration) run(ctx context.Context, s *Step) error {
 	case Connect:
 		return m.connect(ctx, s.container, s.move)
 	case Check:
-		return m.check(ctx, s.move, s.targets)
+		return m.check(ctx, s.move)
 	case Disconnect:
 		if err := m.Docker.Disconnect(ctx, s.move.from.Name, s.container.id); err != nil && !dockerapi.IsNotFound(err) {
 			return fmt.Errorf("disconnect the container %s from %s: %w", s.Name, s.move.from.Name, err)

@@ -30,40 +30,51 @@ const (
 	discardPort = 9
 )
 
-// target is a running task on both networks of a move.
+// target is a running task on a network.
 type target struct {
 	service   string
-	balanced  bool   // overlayd serves its service address
-	container string // ID; "" = it runs on another node
-	from, to  netip.Addr
+	node      string     // ID
+	balanced  bool       // overlayd serves its service address
+	policed   bool       // a network policy may deny probes to or from it
+	container string     // ID; "" = it runs on another node
+	from, to  netip.Addr // from is valid only if it is on both networks of a move
 	ports     []uint16
 }
 
 var portLabel = lazyregexp.MustCompile(`(?i)^traefik\.(http|tcp)\.services\..*\.server\.port$`)
 
+// portsOf guesses the TCP ports on which a service listens.
+func (p *planner) portsOf(s *service) []uint16 {
+	ports := slices.Clone(p.calls[s].ports)
+	for _, x := range s.Spec.EndpointSpec.Ports {
+		if x.Protocol == "tcp" {
+			ports = append(ports, x.TargetPort)
+		}
+	}
+	for key, value := range s.Spec.Labels {
+		if n, err := strconv.ParseUint(value, 10, 16); err == nil && portLabel.MatchString(key) {
+			ports = append(ports, uint16(n))
+		}
+	}
+	if len(ports) == 0 {
+		return []uint16{discardPort}
+	}
+	slices.Sort(ports)
+	ports = slices.Compact(ports)
+	return ports[:min(len(ports), mostPorts)]
+}
+
+// targets returns the tasks on the destination of a move.
 func (p *planner) targets(m *move) (out []target) {
 	for _, s := range p.affected {
-		ports := slices.Clone(p.calls[s].ports)
-		for _, x := range s.Spec.EndpointSpec.Ports {
-			if x.Protocol == "tcp" {
-				ports = append(ports, x.TargetPort)
-			}
-		}
-		for key, value := range s.Spec.Labels {
-			if n, err := strconv.ParseUint(value, 10, 16); err == nil && portLabel.MatchString(key) {
-				ports = append(ports, uint16(n))
-			}
-		}
-		if slices.Sort(ports); len(ports) == 0 {
-			ports = []uint16{discardPort}
-		}
-		ports = slices.Compact(ports)
+		x := target{service: s.Spec.Name, balanced: s.Spec.EndpointSpec.Mode != "dnsrr", ports: p.portsOf(s)}
+		x.policed = m.to.Driver != overlayDriver && p.isPoliced(s)
 		for _, t := range s.tasks {
-			x := target{s.Spec.Name, s.Spec.EndpointSpec.Mode != "dnsrr", "", t.address(m.from.ID), t.address(m.to.ID), ports[:min(len(ports), mostPorts)]}
+			x.node, x.container, x.from, x.to = t.NodeID, "", t.address(m.from.ID), t.address(m.to.ID)
 			if t.NodeID == p.NodeID {
 				x.container = t.Status.ContainerStatus.ContainerID
 			}
-			if t.serving() && x.from.IsValid() && x.to.IsValid() {
+			if t.serving() && x.to.IsValid() {
 				out = append(out, x)
 			}
 		}
@@ -72,36 +83,95 @@ func (p *planner) targets(m *move) (out []target) {
 }
 
 // check reads the tasks again for each attempt, because one may have been replaced.
-func (m *Migration) check(ctx context.Context, of *move, targets []target) error {
-	var unprobed error
-	if err := retry(ctx, min(m.Timeout, settleTime), func() (err error) {
-		if !m.Rollback {
-			err = m.checkRegistered(ctx, of.to.Name, targets)
-		}
-		if err == nil {
-			var ns *link.Namespace
-			if ns, unprobed = m.enter(ctx, targets); unprobed == nil {
-				defer ns.Close()
-				err = probeAll(targets, func(to netip.AddrPort) answer { return probe(ctx, ns, to) })
-			}
-		}
+func (m *Migration) check(ctx context.Context, of *move) error {
+	result := ""
+	err := retry(ctx, min(m.Timeout, settleTime), func() error {
+		s, err := m.read(ctx)
 		if err != nil {
-			if s, err := m.read(ctx); err == nil {
-				targets = newPlanner(s, Options{Networks: []string{of.from.Name}, Rollback: m.Rollback}).targets(of)
-			}
+			return err
 		}
+		targets := newPlanner(s, Options{Networks: []string{of.from.Name}, Rollback: m.Rollback}).targets(of)
+		targets = slices.DeleteFunc(targets, func(t target) bool { return !t.from.IsValid() })
+		result, err = m.checkTargets(ctx, of.to.Name, targets)
 		return err
-	}); err != nil {
+	})
+	if err != nil {
 		return fmt.Errorf("the check of %s failed, because %w; run `overlayctl doctor --cluster`, or skip the check with --no-check", of.to.Name, err)
 	}
-	switch {
-	case len(targets) == 0:
-	case unprobed != nil:
-		m.report("Warning: the tasks on %s were not probed, because %v.", of.to.Name, unprobed)
-	default:
-		m.report("All tasks answer on %s.", of.to.Name)
+	if result != "" {
+		m.report("%s", result)
 	}
 	return nil
+}
+
+// checkTargets returns a sentence that says what it has observed.
+func (m *Migration) checkTargets(ctx context.Context, network string, targets []target) (string, error) {
+	if len(targets) == 0 {
+		return "", nil
+	}
+	if !m.Rollback {
+		if err := m.checkRegistered(ctx, network, targets); err != nil {
+			return "", err
+		}
+	}
+	open, policed := withoutPolicies(targets)
+	skipped := ""
+	if len(policed) > 0 {
+		skipped = " Network policy may deny probes, so these services were not probed: " + strings.Join(policed, ", ") + "."
+	}
+	if len(open) == 0 {
+		return "overlayd lists all tasks on " + network + " as ready." + skipped, nil
+	}
+	ns, err := m.enter(ctx, open)
+	if errors.Is(err, errNoLocalTask) && m.Rollback {
+		return "Warning: the tasks on " + network + " were not probed, because none of them runs on this host.", nil
+	}
+	if errors.Is(err, errNoLocalTask) {
+		result, err := m.pingAcross(ctx, network, open)
+		return result + skipped, err
+	}
+	if err != nil {
+		return "", err
+	}
+	defer ns.Close()
+	return "All tasks answer on " + network + "." + skipped, probeAll(open, func(to netip.AddrPort) answer { return probe(ctx, ns, to) })
+}
+
+// withoutPolicies returns the targets that may be probed, and the names of the other services.
+func withoutPolicies(all []target) (open []target, policed []string) {
+	for _, t := range all {
+		if t.policed {
+			policed = append(policed, t.service)
+		} else {
+			open = append(open, t)
+		}
+	}
+	return open, slices.Compact(policed)
+}
+
+// pingAcross serves a manager without tasks. It lets overlayd ping from one task to a task on each other node.
+func (m *Migration) pingAcross(ctx context.Context, network string, targets []target) (string, error) {
+	first := targets[0]
+	reached := map[string]bool{first.node: true}
+	for _, t := range targets {
+		if reached[t.node] {
+			continue
+		}
+		soon, cancel := context.WithTimeout(ctx, daemonTime)
+		res, err := m.Cluster.Explain(soon, &overlaydv1.ExplainRequest{From: first.to.String(), To: t.to.String(), Send: true})
+		cancel()
+		if err != nil {
+			return "", errors.New(api.Message(err))
+		}
+		if !res.Arrived {
+			return "", fmt.Errorf("a ping of %s does not reach %s (see `overlayctl explain --send %v %v`)", first.service, t.service, first.to, t.to)
+		}
+		reached[t.node] = true
+	}
+	if len(reached) == 1 {
+		return "overlayd lists all tasks on " + network + " as ready. They share another host, and were not probed.", nil
+	}
+	return fmt.Sprintf("Pings pass between the tasks of all %d nodes on %s.", len(reached), network), nil
 }
 
 // checkRegistered asks overlayd whether it forwards to each task, and balances its service address to it.
@@ -136,11 +206,13 @@ func (m *Migration) checkRegistered(ctx context.Context, network string, targets
 	return nil
 }
 
+var errNoLocalTask = errors.New("no task runs on this host")
+
 // enter opens the network namespace of a local task. The host itself has no address on a Swarm's network.
 func (m *Migration) enter(ctx context.Context, targets []target) (*link.Namespace, error) {
 	i := slices.IndexFunc(targets, func(t target) bool { return t.container != "" })
 	if i < 0 {
-		return nil, errors.New("none of them runs on this host")
+		return nil, errNoLocalTask
 	}
 	var c inspection
 	if err := m.Docker.Get(ctx, "/containers/"+targets[i].container+"/json", &c); err != nil {
@@ -159,19 +231,24 @@ const (
 )
 
 func probe(ctx context.Context, ns *link.Namespace, to netip.AddrPort) answer {
-	switch err := ns.Do(func() error {
-		c, err := (&net.Dialer{Timeout: probeTime}).DialContext(ctx, "tcp", to.String())
-		if err == nil {
-			_ = c.Close() // nothing was sent
-		}
-		return err
-	}); {
-	case err == nil:
-		return accepted
-	case errors.Is(err, syscall.ECONNREFUSED):
+	got := silent
+	_ = ns.Do(func() error { // a namespace that cannot be entered gets no answer
+		got = dial(ctx, to)
+		return nil
+	})
+	return got
+}
+
+func dial(ctx context.Context, to netip.AddrPort) answer {
+	c, err := (&net.Dialer{Timeout: probeTime}).DialContext(ctx, "tcp", to.String())
+	if errors.Is(err, syscall.ECONNREFUSED) {
 		return refused
 	}
-	return silent
+	if err != nil {
+		return silent
+	}
+	_ = c.Close() // nothing was sent
+	return accepted
 }
 
 // probeAll requires each task to answer on the destination at least as well as on the source. The ports are guesses, so a closed

@@ -31,6 +31,15 @@ type calls struct {
 	ports   []uint16
 }
 
+// serversOf returns the services that a service names.
+func (p *planner) serversOf(client *service) []*service {
+	return slices.DeleteFunc(slices.Clone(p.affected), func(s *service) bool { return !p.isNamedBy(s, client) })
+}
+
+func (p *planner) isNamedBy(server, client *service) bool {
+	return slices.Contains(p.calls[server].clients, client)
+}
+
 func (p *planner) findCalls() map[*service]*calls {
 	type address struct{ network, name string }
 	named, out := map[address][]*service{}, map[*service]*calls{}
@@ -80,7 +89,7 @@ func (p *planner) depths() map[*service]int {
 			return 0
 		case len(s.Spec.EndpointSpec.Ports) > 0:
 			depths[s] = 0
-		case slices.Contains(s.Spec.TaskTemplate.ContainerSpec.Mounts, struct{ ReadOnly bool }{false}):
+		case slices.ContainsFunc(s.Spec.TaskTemplate.ContainerSpec.Mounts, func(m mount) bool { return !m.ReadOnly }):
 			depths[s] = 2
 		default:
 			depths[s] = 1

@@ -46,6 +46,17 @@ func checksNetworkMode(version string) bool {
 	return slices.Compare([]int{major, minor, patch}, []int{24, 0, 7}) >= 0
 }
 
+// compareStarts lists the containers that stay on a network so that they can start again.
+func (p *planner) compareStarts() {
+	for _, c := range p.containers {
+		for _, m := range p.moves {
+			if c.local && c.on(m.from.Name) && c.needs(&m.from) {
+				p.keeps(startKind, c.name, fmt.Sprintf("the container %s can start again while %s exists", c.name, m.from.Name))
+			}
+		}
+	}
+}
+
 func (p *planner) warnOfContainer(c *container, m *move) {
 	from, to := m.from.Name, m.to.Name
 	if c.local {

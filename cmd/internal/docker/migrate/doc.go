@@ -11,9 +11,14 @@
 //	  spec.go       edits of a service's raw JSON
 //	  traefik.go    Traefik's labels and arguments
 //	  clients.go    which service is a client of which
-//	  refuse.go     what stops a migration before it starts, and warnings
+//	  switch.go     which services restart only once
+//	  refuse.go     what would make an update fail, and what is left to the operator
 //	  stackfile.go  the changes to stack files
+//	invariant.go  what has to hold afterwards, by subject in underlay.go, policy.go, data.go, names.go and jobs.go
 //	apply.go      runs the steps; update.go updates one service, and check.go probes the tasks
+//	verify.go     compares the running system before and after the move
+//	lock.go       keeps a second migration from starting
 //
-// Migration.Run starts a goroutine for each concurrent step and probe, and waits for them. Only overlayctl imports the package.
+// Migration.Run starts a goroutine for each concurrent step and probe, and waits for them. Migration.Lock starts one.
+// Only overlayctl imports the package.
 package migrate

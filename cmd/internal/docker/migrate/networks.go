@@ -22,8 +22,7 @@ const (
 	// originalLabel holds the name of a twin's original. The label is a stored format.
 	originalLabel = "overlayd.v1.twin-of"
 
-	encryptedOption = "encrypted"
-	mtuOption       = "com.docker.network.driver.mtu"
+	mtuOption = "com.docker.network.driver.mtu"
 )
 
 // move is a pair of networks. The destination has no ID until it exists.
@@ -46,8 +45,8 @@ func originalName(n *dockerapi.Network) string {
 	return ""
 }
 
-func (s *snapshot) network(name string) *network {
-	if i := slices.IndexFunc(s.networks, func(n network) bool { return n.Name == name }); i >= 0 {
+func (s *snapshot) network(name string) *dockerapi.Network {
+	if i := slices.IndexFunc(s.networks, func(n dockerapi.Network) bool { return n.Name == name }); i >= 0 {
 		return &s.networks[i]
 	}
 	return nil
@@ -62,23 +61,23 @@ func (s *snapshot) inUse(n *dockerapi.Network) bool {
 func (p *planner) chooseMoves() {
 	unknown := slices.Concat(p.Networks, slices.Sorted(maps.Keys(p.Subnets)))
 	all := slices.Concat(p.networks, p.removedOriginals())
-	slices.SortFunc(all, func(a, b network) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(all, func(a, b dockerapi.Network) int { return cmp.Compare(a.Name, b.Name) })
 	for _, n := range all {
-		other := originalName(&n.Network)
+		other := originalName(&n)
 		if !p.Rollback {
 			if other = twinName(n.Name); n.Driver != overlayDriver || n.Ingress {
 				continue
 			}
 		}
 		names, there := func(name string) bool { return name == n.Name || name == other }, p.network(other)
-		if other == "" || !slices.ContainsFunc(p.Networks, names) && (len(p.Networks) > 0 || there == nil && !p.inUse(&n.Network)) {
+		if other == "" || !slices.ContainsFunc(p.Networks, names) && (len(p.Networks) > 0 || there == nil && !p.inUse(&n)) {
 			continue
 		}
 		unknown = slices.DeleteFunc(unknown, names)
-		m := move{n.Network, counterpart(&n.Network, other, p.Rollback)}
+		m := move{n, counterpart(&n, other, p.Rollback)}
 		if there != nil {
-			p.checkDestination(&m.to, &there.Network)
-			m.to = there.Network
+			p.checkDestination(&m.to, there)
+			m.to = *there
 		} else {
 			p.assignSubnet(&m)
 		}
@@ -97,10 +96,10 @@ func (p *planner) chooseMoves() {
 const removedID = "removed "
 
 // removedOriginals keeps finished moves in a plan, because the stack files may still lack their changes.
-func (p *planner) removedOriginals() (out []network) {
+func (p *planner) removedOriginals() (out []dockerapi.Network) {
 	for _, n := range p.networks {
-		if name := originalName(&n.Network); !p.Rollback && name != "" && p.network(name) == nil {
-			out = append(out, network{Network: dockerapi.Network{ID: removedID + name, Name: name, Driver: overlayDriver, Internal: n.Internal}})
+		if name := originalName(&n); !p.Rollback && name != "" && p.network(name) == nil {
+			out = append(out, dockerapi.Network{ID: removedID + name, Name: name, Driver: overlayDriver, Internal: n.Internal})
 		}
 	}
 	return out
@@ -122,7 +121,7 @@ func counterpart(n *dockerapi.Network, name string, rollback bool) dockerapi.Net
 // portableOptions returns the options that mean the same to both drivers.
 func portableOptions(n *dockerapi.Network) map[string]string {
 	out := map[string]string{}
-	for _, key := range []string{encryptedOption, mtuOption} {
+	for _, key := range []string{dockerapi.EncryptedOption, mtuOption} {
 		if value, ok := n.Options[key]; ok {
 			out[key] = value
 		}
@@ -134,18 +133,16 @@ func portableOptions(n *dockerapi.Network) map[string]string {
 func lostOptions(n *dockerapi.Network) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(n.Options)), func(key string) bool {
 		return slices.Contains([]string{
-			encryptedOption, mtuOption, dockerapi.StackOption,
+			dockerapi.EncryptedOption, mtuOption, dockerapi.StackOption,
 			"com.docker.network.driver.overlay.vxlanid_list", "com.docker.network.enable_ipv4", "com.docker.network.enable_ipv6",
 		}, key)
 	})
 }
 
-func encrypted(n *dockerapi.Network) bool { _, is := n.Options[encryptedOption]; return is }
-
 // checkDestination refuses an existing network that would not protect the services as their present one does.
 func (p *planner) checkDestination(want, have *dockerapi.Network) {
 	allocated := len(have.Subnets()) > 0 // until then the Swarm reports neither driver nor options
-	if allocated && (have.Driver != want.Driver || encrypted(want) && !encrypted(have)) || have.Internal != want.Internal || want.Attachable && !have.Attachable {
+	if allocated && (have.Driver != want.Driver || want.Encrypted() && !have.Encrypted()) || have.Internal != want.Internal || want.Attachable && !have.Attachable {
 		p.refuse("the network %s exists, but not with the driver %s and the same settings for internal, attachable and encrypted: remove it", have.Name, want.Driver)
 	}
 }

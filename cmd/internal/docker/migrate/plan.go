@@ -17,6 +17,7 @@ type Options struct {
 	Rollback  bool
 	RerunJobs bool // jobs move too, which runs them again
 	NoCheck   bool
+	Accept    []string // names or kinds of the invariants that may change
 }
 
 // Plan is what remains to be done. Its JSON is the output of overlayctl.
@@ -28,6 +29,8 @@ type Plan struct {
 	Refusals []string      `json:"refusals"` // each with its fix; any of them stops the migration
 	Warnings []string      `json:"warnings"`
 	Stacks   []StackChange `json:"stacks"`
+
+	Invariants []Invariant `json:"invariants"`
 }
 
 // Network is a pair of networks in a Plan.
@@ -54,12 +57,16 @@ type Action string
 // The actions, in the order in which they run.
 const (
 	Create     Action = "create"     // a destination network
+	Constrain  Action = "constrain"  // a service to the nodes that have its data
 	Attach     Action = "attach"     // a service to the destinations
 	Connect    Action = "connect"    // a container to a destination
 	Check      Action = "check"      // that the tasks answer on a destination
+	Suspend    Action = "suspend"    // the label of a backend, while Traefik switches
+	Switch     Action = "switch"     // a service from the sources to the destinations, in one update
 	Relabel    Action = "relabel"    // a backend of Traefik
 	Detach     Action = "detach"     // a service from the sources
 	Unlabel    Action = "unlabel"    // a backend that had no label before
+	Release    Action = "release"    // a service from the constraints of Constrain
 	Rerun      Action = "rerun"      // a job on the destinations
 	Disconnect Action = "disconnect" // a container from a source
 	Remove     Action = "remove"     // a twin, after a rollback
@@ -78,7 +85,6 @@ type Step struct {
 	waits     bool             // the spec has the change already, and the tasks do not
 	moved     func(*task) bool // reports whether a task has the change; nil = the step does not wait for tasks
 	container *container
-	targets   []target
 }
 
 // planner holds a snapshot, and what plan derives from it.
@@ -94,24 +100,30 @@ type planner struct {
 	affected    []*service        // on either network of a move
 	proxies     []*spec           // of Traefik
 	calls       map[*service]*calls
+	switchers   []*service // see switch.go
 }
 
-// plan returns the steps that remain. The invariant is that tasks that shared a network always share one. So no service leaves a
-// source until every task and container on it is on the destination too.
+// plan returns the steps that remain. Peers that shared a network always share one. So no service leaves a source until each of its
+// peers is on the destination too.
 func plan(s *snapshot, o Options) *Plan {
 	p := newPlanner(s, o)
 	depths := p.depths()
+	p.switchers = p.chooseSwitchers()
 	p.planCreate()
+	p.planConstrain()
 	p.planAttach(depths)
 	p.planConnect()
 	p.planCheck()
+	p.planSwitch()
 	p.planLabels(Relabel, p.relabel)
 	p.planDetach(depths)
 	p.planLabels(Unlabel, p.unpin)
+	p.planRelease()
 	p.planJobs()
 	p.planCleanup()
 	p.summarize()
 	p.findRefusals()
+	p.findInvariants()
 	p.findWarnings()
 	p.warnOfPolicies()
 	p.out.Stacks = p.stackChanges()
@@ -119,19 +131,27 @@ func plan(s *snapshot, o Options) *Plan {
 }
 
 func newPlanner(s *snapshot, o Options) *planner {
-	p := &planner{snapshot: s, Options: o, names: map[string]string{}, sources: map[string]string{}, configTexts: map[string]string{}}
+	p := &planner{snapshot: s, Options: o}
 	p.out = Plan{Rollback: o.Rollback, Networks: []Network{}, Services: []Service{}, Steps: []Step{}, Refusals: []string{}, Warnings: []string{}}
+	p.out.Invariants = []Invariant{}
 	p.chooseMoves()
-	for _, n := range s.networks {
+	p.index()
+	return p
+}
+
+// index derives the planner's other fields from the snapshot and the moves.
+func (p *planner) index() {
+	p.names, p.sources, p.configTexts = map[string]string{}, map[string]string{}, map[string]string{}
+	for _, n := range p.networks {
 		p.names[n.ID] = n.Name
 	}
 	for _, m := range p.moves {
 		p.sources[m.to.ID] = m.from.ID
 	}
-	for _, c := range s.configs {
+	for _, c := range p.configs {
 		p.configTexts[c.ID] = string(c.Spec.Data)
 	}
-	for _, x := range s.services {
+	for _, x := range p.services {
 		if p.anyMove(func(m *move) bool { return x.uses(m.from.ID) || x.uses(m.to.ID) }) {
 			p.affected = append(p.affected, x)
 		}
@@ -140,7 +160,6 @@ func newPlanner(s *snapshot, o Options) *planner {
 		}
 	}
 	p.calls = p.findCalls()
-	return p
 }
 
 func (p *planner) refuse(format string, args ...any) {
@@ -195,6 +214,9 @@ func (p *planner) untouched(s *service) bool {
 func (p *planner) planAttach(depths map[*service]int) {
 	var steps []Step
 	for _, s := range p.affected {
+		if p.switches(s) {
+			continue
+		}
 		moves := slices.DeleteFunc(slices.Clone(p.moves), func(m move) bool { return !s.uses(m.from.ID) })
 		moved := func(t *task) bool { return !slices.ContainsFunc(moves, func(m move) bool { return !t.on(m.to.ID) }) }
 		lagging := s.count(func(t *task) bool { return t.active() && !moved(t) }) > 0
@@ -254,7 +276,7 @@ func (p *planner) planCheck() {
 	var steps []Step
 	for _, m := range p.moves {
 		if !p.NoCheck && slices.ContainsFunc(p.affected, func(s *service) bool { return s.Spec.on(m.from.ID) && !s.job() }) {
-			steps = append(steps, Step{Name: m.to.Name, move: &m, targets: p.targets(&m)})
+			steps = append(steps, Step{Name: m.to.Name, move: &m})
 		}
 	}
 	p.add(Check, steps)
@@ -264,7 +286,10 @@ func (p *planner) planCheck() {
 func (p *planner) planLabels(action Action, e edit) {
 	var steps []Step
 	for _, s := range p.affected {
-		if !s.job() && hasLabelBelow(&s.Spec, "traefik.") && e.changes(&s.Spec) {
+		if s.job() || p.switches(s) {
+			continue
+		}
+		if hasLabelBelow(&s.Spec, "traefik.") && e.changes(&s.Spec) {
 			steps = append(steps, Step{Name: s.Spec.Name, service: s, edit: e})
 		}
 	}
@@ -273,27 +298,21 @@ func (p *planner) planLabels(action Action, e edit) {
 
 func (p *planner) planDetach(depths map[*service]int) {
 	var steps []Step
-	moved := func(t *task) bool { return !p.anyMove(func(m *move) bool { return t.on(m.from.ID) }) }
 	for _, s := range p.affected {
-		if !s.job() && p.anyMove(func(m *move) bool { return s.uses(m.from.ID) }) {
-			steps = append(steps, Step{Name: s.Spec.Name, Group: depths[s], service: s, edit: p.detach, waits: !p.onSource(s), moved: moved})
+		if !s.job() && !p.switches(s) && p.anyMove(func(m *move) bool { return s.uses(m.from.ID) }) {
+			steps = append(steps, Step{Name: s.Spec.Name, Group: depths[s], service: s, edit: p.detach, waits: !p.onSource(s), moved: p.hasLeft})
 		}
 	}
 	p.add(Detach, steps)
 }
 
-func (p *planner) onSource(s *service) bool {
-	return p.anyMove(func(m *move) bool { return s.Spec.on(m.from.ID) })
+// hasLeft reports whether a task is on no source.
+func (p *planner) hasLeft(t *task) bool {
+	return !p.anyMove(func(m *move) bool { return t.on(m.from.ID) })
 }
 
-func (p *planner) planJobs() {
-	var steps []Step
-	for i, s := range p.affected {
-		if s.job() && p.RerunJobs && p.onSource(s) {
-			steps = append(steps, Step{Name: s.Spec.Name, Group: i, service: s, edit: p.replace})
-		}
-	}
-	p.add(Rerun, steps)
+func (p *planner) onSource(s *service) bool {
+	return p.anyMove(func(m *move) bool { return s.Spec.on(m.from.ID) })
 }
 
 // planCleanup keeps the originals, so that a rollback finds them with all their settings.

@@ -1,12 +1,15 @@
 package migrate
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
 )
 
 var forward, back = Options{}, Options{Rollback: true}
@@ -14,50 +17,67 @@ var forward, back = Options{}, Options{Rollback: true}
 func TestOrder(t *testing.T) {
 	m := newShop(t)
 	p := plan(m.snapshot, forward)
-	want := "create edge-overlayd shop_default-overlayd, attach shop_admin, attach blog_app front_traefik shop_db shop_web, connect tool, " +
-		"check edge-overlayd shop_default-overlayd, relabel blog_app shop_admin shop_web, " +
-		"detach front_traefik, detach blog_app shop_admin, detach shop_web, detach shop_db, disconnect tool"
+	want := "create edge-overlayd shop_default-overlayd, constrain shop_db, attach shop_admin, attach blog_app shop_web, connect tool, " +
+		"check edge-overlayd shop_default-overlayd, suspend blog_app shop_admin shop_web, switch front_traefik shop_db, " +
+		"relabel blog_app shop_admin shop_web, detach blog_app shop_admin, detach shop_web, release shop_db, disconnect tool"
 	if got := steps(p); got != want {
 		t.Errorf("the steps are\n%s, want\n%s", got, want)
 	}
-	want = "[{blog_app replicated 2 stop-first 2 false} {front_traefik global 2 stop-first 2 false} {shop_admin replicated 2 start-first 2 false} " +
-		"{shop_db replicated 1 stop-first 2 true} {shop_web replicated 2 stop-first 2 false}]"
+	want = "[{blog_app replicated 2 stop-first 2 false} {front_traefik global 2 stop-first 1 false} {shop_admin replicated 2 start-first 2 false} " +
+		"{shop_db replicated 1 stop-first 1 true} {shop_web replicated 2 stop-first 2 false}]"
 	if got := fmt.Sprint(p.Services); got != want {
 		t.Errorf("the services are\n%s, want\n%s", got, want)
 	}
 	m.finish(Options{RerunJobs: true})
-	want = "attach shop_db, attach shop_web, attach blog_app shop_admin, attach front_traefik, connect tool, check edge shop_default, " +
-		"relabel blog_app shop_admin shop_web, detach front_traefik, detach blog_app shop_admin, detach shop_web, detach shop_db, disconnect tool, remove edge-overlayd"
+	want = "constrain shop_db, attach shop_web, attach blog_app shop_admin, connect tool, check edge shop_default, " +
+		"suspend blog_app shop_admin shop_web, switch front_traefik shop_db, relabel blog_app shop_admin shop_web, " +
+		"detach blog_app shop_admin, detach shop_web, release shop_db, disconnect tool, remove edge-overlayd"
 	if got := steps(plan(m.snapshot, back)); got != want { // the job keeps the second twin
 		t.Errorf("the rollback is\n%s, want\n%s", got, want)
 	}
 }
 
-// connected requires that all tasks and containers of an original network share it or its twin, and that Traefik reaches its backends.
+// connected requires that any two members of an original network share it or its twin, and that Traefik reaches its backends.
 func (m model) connected(members map[string][]*service) error {
 	for name, services := range members {
-		if !slices.ContainsFunc([]string{name, twinName(name)}, func(n string) bool {
-			return (name != "edge" || m.containers[0].on(n)) && !slices.ContainsFunc(services, func(s *service) bool { return s.hasTaskOff("id-" + n) })
-		}) {
-			return fmt.Errorf("the members of %s share no network", name)
+		var all []task
+		for _, s := range services {
+			all = append(all, slices.DeleteFunc(slices.Clone(s.tasks), func(t task) bool { return !t.active() })...)
 		}
-	}
-	proxy := m.services[1]
-	for _, s := range m.services {
-		for _, t := range proxy.tasks {
-			network := s.Spec.Labels[dockerLabel]
-			if network == "" { // a task's own setting names its only network, or either of two
-				if network = "edge"; !t.on("id-edge") || len(t.Spec.Networks) == 2 && providerSettings(&proxy.Spec)[0].network != "edge" {
-					network = providerSettings(&proxy.Spec)[0].network
+		if name == "edge" {
+			container := task{ServiceID: "tool"}
+			for network := range m.containers[0].networks {
+				container.Spec.Networks = append(container.Spec.Networks, dockerapi.Attachment{Target: "id-" + network})
+			}
+			all = append(all, container)
+		}
+		for _, a := range all {
+			for _, b := range all {
+				share := func(network string) bool { return a.on("id-"+network) && b.on("id-"+network) }
+				bothProxies := a.ServiceID == "front_traefik" && b.ServiceID == a.ServiceID
+				if !share(name) && !share(twinName(name)) && !bothProxies {
+					return fmt.Errorf("%s and %s share no network", a.ServiceID, b.ServiceID)
 				}
 			}
-			if isBackend(&s.Spec) && (s.hasTaskOff("id-"+network) || !t.on("id-"+network)) {
+		}
+	}
+	for _, s := range m.services {
+		for _, proxy := range m.services[1].tasks {
+			network := cmp.Or(s.Spec.Labels[dockerLabel], proxy.ID)
+			if isBackend(&s.Spec) && (s.hasTaskOff("id-"+network) || !proxy.on("id-"+network)) {
 				return fmt.Errorf("the proxy does not reach %s on %s", s.Spec.Name, network)
 			}
 		}
 	}
+	db := m.services[3]
+	mayRestart := db.count(func(t *task) bool { return !slices.EqualFunc(t.Spec.Networks, db.Spec.networks(), sameTarget) }) > 0
+	if mayRestart && !slices.Contains(db.Spec.TaskTemplate.Placement.Constraints, "node.id==h1") {
+		return errors.New("the database may restart on another node")
+	}
 	return nil
 }
+
+func sameTarget(a, b dockerapi.Attachment) bool { return a.Target == b.Target }
 
 func (m model) specs() (out []string) {
 	for _, s := range m.services {
@@ -199,7 +219,7 @@ func TestRefusalsAndWarnings(t *testing.T) {
 // TestFailedAttach covers a service whose tasks all have the twin, and fail there.
 func TestFailedAttach(t *testing.T) {
 	m := newModel(t)
-	s := m.addService("web", "edge", one)
+	s := m.addService("web", "edge", one, gentle)
 	for !s.hasTaskOn("id-edge-overlayd") {
 		m.advance(forward)
 	}
@@ -242,7 +262,7 @@ services:
 	for more := true; more; more = m.advance(forward) {
 		check()
 	}
-	m.networks = slices.DeleteFunc(m.networks, func(n network) bool { return n.Name == "edge" })
+	m.networks = slices.DeleteFunc(m.networks, func(n dockerapi.Network) bool { return n.Name == "edge" })
 	check()
 	if got := m.twin("edge").Labels["overlayd.v1.twin-of"]; got != "edge" || !m.twin("edge").Attachable {
 		t.Errorf("the twin is %+v", m.twin("edge"))

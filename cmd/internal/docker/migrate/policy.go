@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -19,6 +20,15 @@ func (p *planner) warnOfPolicies() {
 	if p.Rollback && p.cluster.policiesUnknown {
 		p.warn("It is unknown which network policies end with the rollback, because overlayd does not list them. Docker's overlays enforce none.")
 	}
+	for _, g := range p.gapsAfterwards() {
+		if !p.endsProtection(g) {
+			p.warn("Afterwards, %s. Only overlayd's networks enforce policies.", g.Problem())
+		}
+	}
+}
+
+// gapsAfterwards returns the networks on which a policy will not protect a service or a container.
+func (p *planner) gapsAfterwards() []coverage.Gap {
 	snapshot := coverage.Snapshot{Worlds: p.worlds()}
 	for _, s := range p.affected {
 		snapshot.Containers = append(snapshot.Containers, p.serviceAfterwards(s))
@@ -28,13 +38,32 @@ func (p *planner) warnOfPolicies() {
 			snapshot.Containers = append(snapshot.Containers, p.containerAfterwards(c))
 		}
 	}
-	for _, g := range coverage.Gaps(&snapshot) {
-		if g.Kind == coverage.OtherNetwork {
-			p.warn("Afterwards, %s. Only overlayd's networks enforce policies.", g.Problem())
-		}
+	return slices.DeleteFunc(coverage.Gaps(&snapshot), func(g coverage.Gap) bool { return g.Kind != coverage.OtherNetwork })
+}
+
+// endsProtection reports whether a gap is new. A service that is on both networks has it already.
+func (p *planner) endsProtection(g coverage.Gap) bool {
+	if !p.Rollback {
+		return false
 	}
+	if slices.ContainsFunc(p.affected, func(s *service) bool { return slices.Contains(g.Containers, s.Spec.Name) && p.untouched(s) }) {
+		return true
+	}
+	return slices.ContainsFunc(p.containers, func(c *container) bool {
+		return slices.Contains(g.Containers, c.name) && p.anyMove(func(m *move) bool { return c.on(m.from.Name) && !c.on(m.to.Name) })
+	})
+}
+
+// comparePolicies finds the protections that a rollback ends. Only overlayd's networks enforce policies.
+func (p *planner) comparePolicies() {
 	if !p.Rollback {
 		return
+	}
+	const fix = "name only the networks without policies"
+	for _, g := range p.gapsAfterwards() {
+		if p.endsProtection(g) {
+			p.changes(policyKind, strings.Join(g.Containers, ","), "a network policy decides who reaches "+coverage.List(g.Containers), "afterwards "+g.Problem(), fix)
+		}
 	}
 	// The labels of another host's container are unknown here, so the policies that select anything are named as well.
 	for _, m := range p.moves {
@@ -44,10 +73,27 @@ func (p *planner) warnOfPolicies() {
 				names = append(names, x.Name)
 			}
 		}
-		if len(names) > 0 {
-			p.warn("Each network policy of %s ends with that network: %s.", m.from.Name, coverage.List(names))
+		begun := slices.ContainsFunc(p.affected, func(s *service) bool { return !s.job() && s.Spec.on(m.to.ID) })
+		if len(names) > 0 && !begun {
+			p.changes(policyKind, m.from.Name, fmt.Sprintf("%s enforces network policy (%s)", m.from.Name, coverage.List(names)), "Docker's overlay enforces none", fix)
 		}
 	}
+}
+
+// isPoliced reports whether a policy may deny a probe to or from a service on one of overlayd's networks.
+func (p *planner) isPoliced(s *service) bool {
+	c := p.serviceAfterwards(s)
+	if c.Label {
+		return true
+	}
+	worlds := p.worlds()
+	for _, subject := range c.Subjects {
+		w := worlds[subject.Group]
+		if w != nil && slices.ContainsFunc(w.Policies, func(x policy.Policy) bool { return !x.Audit && x.Selects(&subject) }) {
+			return true
+		}
+	}
+	return false
 }
 
 // clusterName returns overlayd's name for a Docker network.
@@ -103,7 +149,7 @@ func (p *planner) addNetwork(c *coverage.Container, name string, subject policy.
 	if final == nil {
 		return // it was removed meanwhile
 	}
-	declaredOn, after := []dockerapi.Network{final.Network}, final.Network
+	declaredOn, after := []dockerapi.Network{*final}, *final
 	for _, m := range p.moves {
 		if name == m.from.Name || name == m.to.Name {
 			declaredOn, after = []dockerapi.Network{m.from, m.to}, m.to

@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -15,7 +16,8 @@ func TestPlanNamesPoliciesThatEnd(t *testing.T) {
 	check := func(when string, o Options, want ...string) {
 		t.Helper()
 		var got []string
-		for _, w := range plan(m.snapshot, o).Warnings {
+		p := plan(m.snapshot, o)
+		for _, w := range slices.Concat(p.Refusals, p.Warnings) {
 			if strings.Contains(w, "polic") {
 				got = append(got, w)
 			}
@@ -39,7 +41,18 @@ func TestPlanNamesPoliciesThatEnd(t *testing.T) {
 	}
 	partial.Rollback = true
 	check("a rollback", partial,
-		"does not protect shop_db on Docker's network shop_default.",
-		"policy cache of network shop-default-overlayd does not protect shop_cache on Docker's network shop_default.",
-		"Each network policy of shop_default-overlayd ends with that network: cache.")
+		"does not protect shop_db on Docker's network shop_default:",
+		"policy cache of network shop-default-overlayd does not protect shop_cache on Docker's network shop_default:",
+		"shop_default-overlayd enforces network policy (cache), but Docker's overlay enforces none")
+	if p := plan(m.snapshot, partial); len(p.Refusals) != 3 {
+		t.Errorf("the refusals of the rollback are %q", p.Refusals)
+	}
+	partial.Accept = []string{"policy"}
+	for !m.services[0].Spec.on("id-shop_default") || !m.services[1].Spec.on("id-shop_default") {
+		m.advance(partial)
+	}
+	partial.Accept = nil
+	if p := plan(m.snapshot, partial); len(p.Refusals) > 0 {
+		t.Errorf("the protection has ended, and the rollback cannot be resumed: %q", p.Refusals)
+	}
 }

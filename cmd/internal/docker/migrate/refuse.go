@@ -102,8 +102,8 @@ func (p *planner) findWarnings() {
 		if !p.onSource(s) {
 			continue
 		}
-		if s.job() && !p.RerunJobs {
-			p.warn("The job %s stays on its network, because an update runs a job again. It moves with its next `docker stack deploy`, or with --rerun-jobs.", s.Spec.Name)
+		if s.job() {
+			p.warnOfJob(s)
 		}
 		if id, _ := p.routedOver(&s.Spec); id == "" && isBackend(&s.Spec) && len(networkLabels(&s.Spec)) == 0 {
 			p.warn("It is unknown on which network Traefik reaches %s. Give it the label %s first.", s.Spec.Name, dockerLabel)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -37,10 +38,11 @@ type spec struct {
 			Image              string
 			Command, Args, Env []string
 			Labels             map[string]string
-			Mounts             []struct{ ReadOnly bool }
+			Mounts             []mount
 			Configs            []struct{ ConfigID string }
 		}
 		RestartPolicy struct{ Condition string }
+		Placement     struct{ Constraints []string }
 		Networks      []dockerapi.Attachment
 	}
 	Networks     []dockerapi.Attachment // where clients before API 1.25 put them
@@ -94,6 +96,18 @@ func (s *spec) update() updateConfig {
 }
 
 const stackLabel = "com.docker.stack.namespace"
+
+// program returns the name of the image without its registry, folders, tag and digest.
+func (s *spec) program() string {
+	image, _, _ := strings.Cut(s.TaskTemplate.ContainerSpec.Image, "@")
+	name, _, _ := strings.Cut(path.Base(image), ":")
+	return name
+}
+
+// meshPorts returns the ports that the routing mesh serves.
+func (s *spec) meshPorts() []port {
+	return slices.DeleteFunc(slices.Clone(s.EndpointSpec.Ports), func(x port) bool { return x.PublishMode == "host" })
+}
 
 func (s *spec) stack() string { return s.Labels[stackLabel] }
 
@@ -175,8 +189,14 @@ func (s *service) job() bool {
 	if s.Spec.Mode.ReplicatedJob != nil || s.Spec.Mode.GlobalJob != nil {
 		return true
 	}
-	return cmp.Or(s.Spec.TaskTemplate.RestartPolicy.Condition, "any") != "any" && s.replicas() > 0 && s.count((*task).active) == 0 &&
-		s.count(func(t *task) bool { return t.Status.State == "complete" }) > 0
+	alwaysRestarts := cmp.Or(s.Spec.TaskTemplate.RestartPolicy.Condition, "any") == "any"
+	if alwaysRestarts || s.count((*task).active) > 0 {
+		return false
+	}
+	if s.Spec.Mode.Global != nil { // it has no number of replicas that would show a failed run as a fault
+		return s.count((*task).ended) > 0
+	}
+	return s.replicas() > 0 && s.count(func(t *task) bool { return t.Status.State == "complete" }) > 0
 }
 
 // interrupted reports whether an update stops all tasks at once.

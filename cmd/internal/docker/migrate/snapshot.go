@@ -20,16 +20,18 @@ import (
 type snapshot struct {
 	engine
 	nodes      []node
-	networks   []network
+	networks   []dockerapi.Network
 	services   []*service // sorted by name
 	containers []*container
 	configs    []config
 	cluster    cluster
+	underlay   *underlay // nil = not read, as between the steps of a run
 }
 
 // engine holds what the local engine knows about its Swarm.
 type engine struct {
-	NodeID           string
+	LocalNodeState   string
+	NodeID, NodeAddr string
 	ControlAvailable bool
 	Cluster          struct {
 		DefaultAddrPool []netip.Prefix
@@ -37,10 +39,7 @@ type engine struct {
 	}
 }
 
-type node struct {
-	dockerapi.Node
-	Spec struct{ Role, Availability string }
-}
+type node struct{ dockerapi.Node }
 
 func (n *node) ready() bool     { return n.Status.State == "ready" }
 func (n *node) runsTasks() bool { return n.ready() && n.Spec.Availability != "drain" }
@@ -53,18 +52,16 @@ func (n *node) addresses() []string {
 	return []string{n.Status.Addr}
 }
 
-type network struct {
-	dockerapi.Network
-	Ingress bool
+type config struct {
+	ID      string
+	Version struct{ Index uint64 }
+	Spec    configSpec
 }
 
-type config struct {
-	ID   string
-	Spec struct {
-		Name   string
-		Labels map[string]string
-		Data   []byte
-	}
+type configSpec struct {
+	Name   string
+	Labels map[string]string
+	Data   []byte
 }
 
 // inspection is a container in the API of its engine.
@@ -105,17 +102,28 @@ func (c *cluster) memberOf(n *node) *overlaydv1.Node {
 	return nil
 }
 
-func (m *Migration) read(ctx context.Context) (*snapshot, error) {
+// readEngine fails unless the engine can answer for its Swarm.
+func (m *Migration) readEngine(ctx context.Context) (engine, error) {
 	var info struct{ Swarm engine }
 	switch err := m.Docker.Get(ctx, "/info", &info); {
 	case err != nil:
-		return nil, fmt.Errorf("the Docker engine does not answer: start it and run this as root, or give its socket with --engine: %w", err)
+		return engine{}, fmt.Errorf("the Docker engine does not answer: start it and run this as root, or give its socket with --engine: %w", err)
+	case info.Swarm.LocalNodeState == "locked":
+		return engine{}, errors.New("this manager of the Swarm is locked: run `docker swarm unlock`")
 	case !info.Swarm.ControlAvailable:
-		return nil, errors.New("this host is not a manager of a Swarm: run the command on one")
+		return engine{}, errors.New("this host is not a manager of a Swarm: run the command on one")
 	case !m.Docker.HasLeader(ctx):
-		return nil, errors.New("the Swarm has no leader: check `docker node ls`, and run the command again")
+		return engine{}, errors.New("the Swarm has no leader: check `docker node ls`, and run the command again")
 	}
-	s := &snapshot{engine: info.Swarm}
+	return info.Swarm, nil
+}
+
+func (m *Migration) read(ctx context.Context) (*snapshot, error) {
+	e, err := m.readEngine(ctx)
+	if err != nil {
+		return nil, err
+	}
+	s := &snapshot{engine: e}
 	var tasks []task
 	for path, list := range map[string]any{
 		"/nodes": &s.nodes, "/networks": &s.networks, "/services": &s.services, "/configs": &s.configs,

@@ -87,7 +87,20 @@ func (p *planner) detach(s *spec, d document) {
 	}
 }
 
-// replace swaps the networks in one update, which suits a job.
+// switchNetworks is all edits of a service in one.
+func (p *planner) switchNetworks(s *spec, d document) {
+	p.replace(s, d)
+	for _, m := range p.moves {
+		if s.on(m.from.ID) {
+			renameProviderNetwork(d, &m)
+		}
+	}
+	if p.anyMove(func(m *move) bool { return s.on(m.from.ID) }) {
+		p.relabel(s, d)
+	}
+}
+
+// replace swaps the networks in one update.
 func (p *planner) replace(s *spec, d document) {
 	for _, m := range p.moves {
 		list := d.attachments()

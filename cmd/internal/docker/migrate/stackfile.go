@@ -63,6 +63,7 @@ func (p *planner) finalLabels(s *spec) map[string]string {
 			p.pin(s, d, &m, m.to.Name)
 		}
 	}
+	p.resume(s, d)
 	labels, out := d.object("Labels"), map[string]string{}
 	for key, value := range labels {
 		network, _ := value.(string)

@@ -1,8 +1,10 @@
 package migrate
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -42,7 +44,7 @@ func newModel(t testing.TB) model {
 }
 
 func (m model) addNetwork(name, fields string) {
-	m.networks = append(m.networks, decode[network](m.t, fmt.Sprintf(`{"Id":"id-%s","Name":%[1]q,"Driver":"overlay",
+	m.networks = append(m.networks, decode[dockerapi.Network](m.t, fmt.Sprintf(`{"Id":"id-%s","Name":%[1]q,"Driver":"overlay",
 		"IPAM":{"Driver":"default","Config":[{"Subnet":"10.0.%d.0/24"}]},%s}`, name, len(m.networks), fields)))
 }
 
@@ -51,7 +53,7 @@ func (m model) addService(name, networks string, more ...string) *service {
 	stack, short, inStack := strings.Cut(name, "_")
 	var list []string
 	for _, n := range strings.Fields(networks) {
-		list = append(list, fmt.Sprintf(`{"Target":"id-%s","Aliases":[%q]}`, n, short))
+		list = append(list, fmt.Sprintf(`{"Target":"id-%s","Aliases":[%q]}`, n, cmp.Or(short, name)))
 	}
 	d := (&spec{raw: fmt.Appendf(nil, `{"Name":%q,"Labels":{},"Mode":{"Replicated":{"Replicas":2}},"TaskTemplate":{"Networks":[%s]}}`, name, strings.Join(list, ","))}).document()
 	if inStack {
@@ -65,6 +67,13 @@ func (m model) addService(name, networks string, more ...string) *service {
 	m.replaceTasks(s)
 	m.services = append(m.services, s)
 	return s
+}
+
+// addServices adds them in the order of their names, as a snapshot has them.
+func (m model) addServices(networks string, all map[string][]string) {
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		m.addService(name, networks, all[name]...)
+	}
 }
 
 func merge(into, from document) {
@@ -85,6 +94,9 @@ func (m model) setSpec(s *service, d document) {
 func (m model) newTask(s *service, node string) task {
 	t := task{ServiceID: s.ID, NodeID: node, DesiredState: "running"}
 	t.Status.State, t.Spec.Networks = "running", s.Spec.networks()
+	for _, x := range providerSettings(&s.Spec) {
+		t.ID = x.network // a task of Traefik keeps the setting with which it started
+	}
 	if s.job() {
 		t.Status.State = "complete"
 	}
@@ -115,12 +127,12 @@ func (m model) advance(o Options) bool {
 	}
 	switch step, s := p.Steps[i], p.Steps[i].service; {
 	case step.Action == Create:
-		n := network{Network: step.move.to}
+		n := step.move.to
 		n.ID = "id-" + n.Name
 		m.networks = append(m.networks, n)
 		m.cluster.networks = append(m.cluster.networks, &overlaydv1.ClusterNetwork{DockerName: n.Name})
 	case step.Action == Remove:
-		m.networks = slices.DeleteFunc(m.networks, func(n network) bool { return n.Name == step.Name })
+		m.networks = slices.DeleteFunc(m.networks, func(n dockerapi.Network) bool { return n.Name == step.Name })
 	case step.Action == Connect:
 		step.container.networks[step.move.to.Name] = dockerapi.Endpoint{}
 	case step.Action == Disconnect:
@@ -160,7 +172,7 @@ func prefixes(text string) (out []netip.Prefix) {
 	return out
 }
 
-func (m model) twin(name string) *dockerapi.Network { return &m.network(twinName(name)).Network }
+func (m model) twin(name string) *dockerapi.Network { return m.network(twinName(name)) }
 
 func containerSpec(fields string) string { return `"TaskTemplate":{"ContainerSpec":{` + fields + `}}` }
 
@@ -173,6 +185,7 @@ const (
 	hostPort  = `"EndpointSpec":{"Ports":[{"Protocol":"tcp","TargetPort":80,"PublishedPort":80,"PublishMode":"host"}]}`
 	routed    = `"Labels":{"traefik.http.services.x.loadbalancer.server.port":"80"}`
 	traefik   = `"TaskTemplate":{"ContainerSpec":{"Image":"registry.example:5000/traefik:v3@sha256:0"}}`
+	volume    = `"TaskTemplate":{"Placement":{},"ContainerSpec":{"Mounts":[{"Type":"volume","Source":"data"}]}}`
 	edgeLabel = `"Labels":{"traefik.docker.network":"edge"}`
 )
 
@@ -182,7 +195,7 @@ func newShop(t testing.TB) model {
 	m.addService("blog_app", "edge", routed)
 	m.addService("front_traefik", "edge", global, hostPort, containerSpec(`"Args":["--providers.swarm.network=edge"]`))
 	m.addService("shop_admin", "edge shop_default", routed, edgeLabel, gentle, containerSpec(`"Env":["API=http://web:8080/"]`))
-	m.addService("shop_db", "shop_default", one, containerSpec(`"Mounts":[{"Type":"volume"}]`))
+	m.addService("shop_db", "shop_default", one, volume)
 	m.addService("shop_seed", "shop_default", job)
 	m.addService("shop_web", "edge shop_default", routed, containerSpec(`"Env":["DB=postgres://db:5432"]`),
 		`"Future":{"Bytes":9007199254740993}`, `"TaskTemplate":{"Future":[1.50]}`)

@@ -2,7 +2,6 @@ package migrate
 
 import (
 	"maps"
-	"path"
 	"slices"
 	"strings"
 
@@ -12,12 +11,17 @@ import (
 // Traefik sends requests to a task's address on the network that the service's label names, or else its provider's setting. Without
 // either, it takes any network of the task, even one that Traefik is not attached to. So each backend has the label while it is on
 // both networks. A change of a service's label restarts nothing.
+//
+// While Traefik switches, its old tasks have only the source and its new ones only the destination. No label suits both. So the backends
+// go without one meanwhile, and each task of Traefik follows its own setting.
 
 const (
 	dockerLabel = "traefik.docker.network"
 	swarmLabel  = "traefik.swarm.network"
 	// addedLabel holds the key of a label that the migration has added. It is a stored format.
 	addedLabel = "overlayd.v1.added-label"
+	// suspendedLabel holds a label that the migration has taken away for a while, as KEY=NETWORK. It is a stored format.
+	suspendedLabel = "overlayd.v1.suspended-label"
 )
 
 var (
@@ -44,9 +48,7 @@ func isBackend(s *spec) bool {
 }
 
 func isTraefik(s *spec) bool {
-	image, _, _ := strings.Cut(s.TaskTemplate.ContainerSpec.Image, "@")
-	name, _, _ := strings.Cut(path.Base(image), ":")
-	return name == "traefik" || len(providerSettings(s)) > 0
+	return s.program() == "traefik" || len(providerSettings(s)) > 0
 }
 
 // setting is an argument or variable that names the provider's network.
@@ -115,7 +117,7 @@ func (p *planner) routedOver(s *spec) (id string, configured bool) {
 
 // pin gives a backend the label, if it has none and Traefik reaches it over the networks of m.
 func (p *planner) pin(s *spec, d document, m *move, network string) {
-	if id, _ := p.routedOver(s); id != m.from.ID || !isBackend(s) || len(networkLabels(s)) > 0 {
+	if id, _ := p.routedOver(s); id != m.from.ID || !isBackend(s) || len(networkLabels(s)) > 0 || s.Labels[suspendedLabel] != "" {
 		return
 	}
 	key := dockerLabel // Traefik 2 knows only this one, and Traefik 3 rejects a service with labels of both kinds
@@ -137,6 +139,55 @@ func (p *planner) relabel(s *spec, d document) {
 			}
 		}
 	}
+	p.resume(s, d)
+}
+
+// suspend takes a backend's label away, if that names a network of a move.
+func (p *planner) suspend(s *spec, d document) {
+	for _, key := range networkLabels(s) {
+		if p.finalName(s.Labels[key]) != "" && p.suspends(s) {
+			delete(d.object("Labels"), key)
+			d.object("Labels")[suspendedLabel] = key + "=" + s.Labels[key]
+		}
+	}
+}
+
+// suspends reports whether a service is a backend on the network over which a switching Traefik routes.
+func (p *planner) suspends(s *spec) bool {
+	_, configured := p.routedOver(s)
+	return isBackend(s) && !isTraefik(s) && configured
+}
+
+// resume gives a suspended label back, with the name of the destination.
+func (p *planner) resume(s *spec, d document) {
+	key, network, _ := strings.Cut(s.Labels[suspendedLabel], "=")
+	if !isNetworkLabel(key) || p.finalName(network) == "" {
+		return
+	}
+	d.object("Labels")[key] = p.finalName(network)
+	delete(d.object("Labels"), suspendedLabel)
+}
+
+// routesWithoutLabels reports whether Traefik's own setting would choose the network that each backend's label names now.
+func (p *planner) routesWithoutLabels(proxy *spec) bool {
+	settings := providerSettings(proxy)
+	if len(p.proxies) != 1 || len(settings) != 1 { // another Traefik may depend on the labels
+		return false
+	}
+	network := p.finalName(settings[0].network)
+	if network == "" {
+		return false
+	}
+	for _, s := range p.affected {
+		if !isBackend(&s.Spec) || isTraefik(&s.Spec) {
+			continue
+		}
+		labels := networkLabels(&s.Spec)
+		if !p.suspends(&s.Spec) || len(labels) > 1 || len(labels) == 1 && p.finalName(s.Spec.Labels[labels[0]]) != network {
+			return false
+		}
+	}
+	return true
 }
 
 // needsPin reports whether an added label must stay. Traefik's configuration file may still name the original network, and Traefik
@@ -146,7 +197,7 @@ func (p *planner) needsPin(s *spec) bool {
 	for _, at := range s.networks() {
 		networks[p.source(at.Target)] = true
 	}
-	ingress := slices.ContainsFunc(s.EndpointSpec.Ports, func(x port) bool { return x.PublishMode != "host" })
+	ingress := len(s.meshPorts()) > 0
 	_, configured := p.routedOver(s)
 	return !p.Rollback && !configured && (len(networks) > 1 || ingress)
 }

@@ -21,7 +21,7 @@ func (m *Migration) update(ctx context.Context, step *Step) error {
 		m.yield(ctx, step.service.ID)
 	}
 	if step.moved != nil {
-		m.report(map[Action]string{Attach: "Attaching %s.", Detach: "Detaching %s."}[step.Action], step.Name)
+		m.report(map[Action]string{Attach: "Attaching %s.", Switch: "Switching %s.", Detach: "Detaching %s."}[step.Action], step.Name)
 	}
 	before, after, err := m.write(ctx, step.service.ID, step.edit, step.moved != nil)
 	if err == nil && step.moved != nil {
@@ -38,6 +38,8 @@ func (m *Migration) update(ctx context.Context, step *Step) error {
 		m.report(map[Action]string{
 			Attach: "%s runs on both networks.", Detach: "%s has moved.", Rerun: "The job %s has moved, and runs again.",
 			Relabel: "Traefik's label of %s names the new network.", Unlabel: "Removed the temporary label of %s.",
+			Switch: "%s has moved.", Suspend: "%s has no label for Traefik's network until Traefik has moved.",
+			Constrain: "%s stays on the nodes with its data.", Release: "Removed the temporary constraints of %s.",
 		}[step.Action], step.Name)
 	}
 	return nil
@@ -53,7 +55,8 @@ func (m *Migration) yield(ctx context.Context, id string) {
 			return true // write reports it
 		}
 		for _, t := range s.tasks {
-			if t.serving() && !seen[t.ID] {
+			// An update runs each replica once before and once after. More tasks come from crashes, and are no progress.
+			if t.serving() && !seen[t.ID] && len(seen) < 2*s.replicas() {
 				seen[t.ID], progressed = true, time.Now()
 			}
 		}

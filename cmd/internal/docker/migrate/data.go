@@ -1,0 +1,179 @@
+package migrate
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// The Swarm places each new task anew, whatever volumes the old one had. So a service with local data gets constraints for the
+// duration of the move. A change of constraints restarts no task that meets them.
+
+// addedConstraints holds the constraints that the migration has added, separated by commas. It is a stored format.
+const addedConstraints = "overlayd.v1.added-constraints"
+
+type mount struct {
+	Type, Source  string
+	ReadOnly      bool
+	VolumeOptions struct {
+		DriverConfig struct {
+			Name    string
+			Options map[string]string
+		}
+	}
+}
+
+// systemFolders hold sockets, devices and settings, which each node has.
+var systemFolders = []string{"/dev", "/etc/localtime", "/etc/timezone", "/proc", "/run", "/sys", "/var/run"}
+
+// holdsLocalData reports whether a task may write something to the mount that its successor needs.
+func (m mount) holdsLocalData() bool {
+	if m.ReadOnly || m.Source == "" { // an anonymous volume ends with its task
+		return false
+	}
+	if m.Type == "bind" {
+		return !slices.ContainsFunc(systemFolders, func(folder string) bool { return strings.HasPrefix(m.Source+"/", folder+"/") })
+	}
+	driver := m.VolumeOptions.DriverConfig
+	byPlugin := driver.Name != "" && driver.Name != "local"
+	remote := slices.Contains([]string{"nfs", "nfs4", "cifs", "ceph", "glusterfs"}, driver.Options["type"])
+	return (m.Type == "volume" || m.Type == "") && !byPlugin && !remote
+}
+
+// localData describes the mounts of a service that hold local data.
+func localData(s *spec) (out []string) {
+	for _, m := range s.TaskTemplate.ContainerSpec.Mounts {
+		switch {
+		case !m.holdsLocalData():
+		case m.Type == "bind":
+			out = append(out, "the folder "+m.Source)
+		default:
+			out = append(out, "the volume "+m.Source)
+		}
+	}
+	return out
+}
+
+// homes returns the sorted IDs of the nodes on which a service has local data. A global service stays on its nodes by itself.
+func (s *service) homes() (nodes []string) {
+	if s.job() || s.Spec.Mode.Replicated == nil || len(localData(&s.Spec)) == 0 {
+		return nil
+	}
+	for _, t := range s.tasks {
+		if t.wanted() && t.NodeID != "" {
+			nodes = append(nodes, t.NodeID)
+		}
+	}
+	slices.Sort(nodes)
+	return slices.Compact(nodes)
+}
+
+// constraintsFor returns the constraints that keep a service on its homes, if it needs any.
+func (p *planner) constraintsFor(s *service) (out []string) {
+	homes := s.homes()
+	namesNode := func(constraint string) bool {
+		constraint = strings.ReplaceAll(constraint, " ", "")
+		return strings.HasPrefix(constraint, "node.id==") || strings.HasPrefix(constraint, "node.hostname==")
+	}
+	if len(homes) == 0 || slices.ContainsFunc(s.Spec.TaskTemplate.Placement.Constraints, namesNode) {
+		return nil
+	}
+	for _, n := range p.nodes {
+		if !slices.Contains(homes, n.ID) {
+			out = append(out, "node.id!="+n.ID)
+		}
+	}
+	if len(out) > 0 && len(homes) == 1 {
+		return []string{"node.id==" + homes[0]}
+	}
+	return out
+}
+
+func (p *planner) planConstrain() {
+	var steps []Step
+	for _, s := range p.affected {
+		constraints := p.constraintsFor(s)
+		if p.onSource(s) && len(constraints) > 0 && s.Spec.Labels[addedConstraints] == "" {
+			steps = append(steps, Step{Name: s.Spec.Name, service: s, edit: constrain(constraints)})
+		}
+	}
+	p.add(Constrain, steps)
+}
+
+func constrain(constraints []string) edit {
+	return func(s *spec, d document) {
+		if s.Labels[addedConstraints] != "" {
+			return
+		}
+		d.object("Labels")[addedConstraints] = strings.Join(constraints, ",")
+		d.object("TaskTemplate").object("Placement")["Constraints"] = slices.Concat(s.TaskTemplate.Placement.Constraints, constraints)
+	}
+}
+
+// planRelease includes the services that have yet to get their constraints.
+func (p *planner) planRelease() {
+	var steps []Step
+	for _, s := range p.affected {
+		getsConstraints := p.onSource(s) && len(p.constraintsFor(s)) > 0
+		if getsConstraints || s.Spec.Labels[addedConstraints] != "" {
+			steps = append(steps, Step{Name: s.Spec.Name, service: s, edit: release})
+		}
+	}
+	p.add(Release, steps)
+}
+
+// release removes what constrain has added.
+func release(s *spec, d document) {
+	if s.Labels[addedConstraints] == "" {
+		return
+	}
+	delete(d.object("Labels"), addedConstraints)
+	left := slices.Clone(s.TaskTemplate.Placement.Constraints)
+	for added := range strings.SplitSeq(s.Labels[addedConstraints], ",") {
+		if i := slices.Index(left, added); i >= 0 {
+			left = slices.Delete(left, i, i+1)
+		}
+	}
+	placement := d.object("TaskTemplate").object("Placement")
+	placement["Constraints"] = left
+	if len(left) == 0 {
+		delete(placement, "Constraints")
+	}
+}
+
+func (p *planner) compareData() {
+	for _, s := range p.affected {
+		homes := s.homes()
+		if len(homes) == 0 || !p.onSource(s) {
+			continue
+		}
+		name := s.Spec.Name
+		holds := fmt.Sprintf("%s has %s on %s", name, strings.Join(localData(&s.Spec), " and "), p.hostnames(homes))
+		bySlot := slices.ContainsFunc(s.Spec.TaskTemplate.ContainerSpec.Mounts, func(m mount) bool {
+			return m.holdsLocalData() && strings.Contains(m.Source, ".Task.Slot")
+		})
+		switch {
+		case len(homes) == 1:
+			p.keeps(dataKind, name, holds)
+		case bySlot:
+			p.changes(dataKind, name, holds, "an update may give a slot another of these nodes, without its data", "run each slot as a service with a constraint")
+		case s.Spec.update().Order == startFirst:
+			p.changes(dataKind, name, holds, "a start-first update may leave one of these nodes without a task",
+				"run `docker service update --update-order stop-first "+name+"`")
+		default: // a node that has just lost its task has the fewest, and gets the next
+			p.keeps(dataKind, name, holds)
+		}
+	}
+}
+
+// hostnames lists nodes by their names.
+func (s *snapshot) hostnames(ids []string) string {
+	var names []string
+	for _, n := range s.nodes {
+		if slices.Contains(ids, n.ID) {
+			names = append(names, n.Description.Hostname)
+		}
+	}
+	slices.Sort(names)
+	return strings.Join(names, ", ")
+}

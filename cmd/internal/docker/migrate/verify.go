@@ -1,0 +1,203 @@
+package migrate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
+)
+
+// ErrNotKept means that all steps are done, and that something which held before does not hold now.
+var ErrNotKept = errors.New("the services have moved, but not all is as before")
+
+// observation is what the running system shows of the invariants. It lacks what cannot be seen from this host.
+type observation struct {
+	networks  []string          // the names of the destinations
+	homes     map[string]string // by service; see service.homes
+	answers   map[string]answer // by a description of the port
+	encrypted map[string]bool   // by a description of the network
+}
+
+// side is the sources or the destinations of the moves.
+type side bool
+
+const sources, destinations side = false, true
+
+// observe looks at one side of the moves.
+func (m *Migration) observe(ctx context.Context, p *planner, at side) *observation {
+	o := &observation{homes: map[string]string{}, answers: map[string]answer{}, encrypted: map[string]bool{}}
+	for _, x := range p.moves {
+		o.networks = append(o.networks, x.to.Name)
+	}
+	for _, s := range p.affected {
+		if homes := s.homes(); len(homes) > 0 && !p.accepts(dataKind, s.Spec.Name) {
+			o.homes[s.Spec.Name] = p.hostnames(homes)
+		}
+	}
+	if m.NoCheck {
+		return o
+	}
+	for _, x := range p.moves {
+		subject := "the network " + x.to.Name
+		if at == sources {
+			x.from, x.to = x.to, x.from
+		}
+		o.encrypted[subject] = p.isEncrypted(&x.to)
+		m.probeTasks(ctx, p.targets(&x), subject, o.answers)
+	}
+	onOverlayd := (at == destinations) != p.Rollback
+	m.observeMesh(ctx, p, onOverlayd, o)
+	return o
+}
+
+// isEncrypted asks overlayd about its own networks.
+func (p *planner) isEncrypted(n *dockerapi.Network) bool {
+	for _, ours := range p.cluster.networks {
+		if ours.DockerName == n.Name {
+			return ours.Encrypted
+		}
+	}
+	return n.Encrypted()
+}
+
+// probeTasks records the worst answer of each service's tasks for each of its ports.
+func (m *Migration) probeTasks(ctx context.Context, targets []target, network string, answers map[string]answer) {
+	targets, _ = withoutPolicies(targets)
+	ns, err := m.enter(ctx, targets)
+	if err != nil { // the step "check" has other ways, and fails on an error
+		return
+	}
+	defer ns.Close()
+	var (
+		probing errgroup.Group
+		mu      sync.Mutex
+	)
+	probing.SetLimit(mostProbes)
+	for _, t := range targets {
+		for _, port := range t.ports {
+			probing.Go(func() error {
+				got := probe(ctx, ns, netip.AddrPortFrom(t.to, port))
+				subject := fmt.Sprintf("port %d of %s on %s", port, t.service, network)
+				mu.Lock()
+				defer mu.Unlock()
+				if worst, known := answers[subject]; !known || got < worst {
+					answers[subject] = got
+				}
+				return nil
+			})
+		}
+	}
+	_ = probing.Wait() // no probe fails
+}
+
+// observeMesh connects to the published TCP ports on this host.
+func (m *Migration) observeMesh(ctx context.Context, p *planner, onOverlayd bool, o *observation) {
+	host := netip.AddrFrom4([4]byte{127, 0, 0, 1})
+	for _, s := range p.affected {
+		if s.job() || s.replicas() == 0 || p.isPoliced(s) {
+			continue
+		}
+		for _, x := range s.Spec.meshPorts() {
+			if x.Protocol == "tcp" && x.PublishedPort != 0 {
+				o.answers[fmt.Sprintf("the published port %d of %s", x.PublishedPort, s.Spec.Name)] = dial(ctx, netip.AddrPortFrom(host, x.PublishedPort))
+			}
+		}
+	}
+	publishes := slices.ContainsFunc(p.affected, func(s *service) bool { return len(s.Spec.meshPorts()) > 0 })
+	if !publishes || p.accepts(encryptionKind, "ingress") {
+		return
+	}
+	encrypted := dockerapi.EncryptsIngress(p.networks)
+	if onOverlayd {
+		encrypted = p.cluster.ingress().GetEncrypted()
+	}
+	o.encrypted["the routing mesh"] = encrypted
+}
+
+// losses lists what was true in one observation, and is seen to be false in a later one. It also returns how much it has compared.
+func losses(before, after *observation) (lost []string, compared int) {
+	for _, name := range slices.Sorted(maps.Keys(before.homes)) {
+		now, seen := after.homes[name]
+		if !seen {
+			continue
+		}
+		compared++
+		if now != before.homes[name] {
+			lost = append(lost, fmt.Sprintf("%s has its data on %s, and runs on %s", name, before.homes[name], now))
+		}
+	}
+	for _, subject := range slices.Sorted(maps.Keys(before.answers)) {
+		now, seen := after.answers[subject]
+		if !seen || before.answers[subject] == silent {
+			continue
+		}
+		compared++
+		if now < before.answers[subject] {
+			lost = append(lost, subject+" answered before, and does not now")
+		}
+	}
+	for _, subject := range slices.Sorted(maps.Keys(before.encrypted)) {
+		now, seen := after.encrypted[subject]
+		if !seen || !before.encrypted[subject] {
+			continue
+		}
+		compared++
+		if !now {
+			lost = append(lost, subject+" is not encrypted")
+		}
+	}
+	return lost, compared
+}
+
+// verify compares the running system with how it was before the move. It waits for tasks that are still starting.
+func (m *Migration) verify(ctx context.Context, before *observation) error {
+	compared := 0
+	err := retry(ctx, min(m.Timeout, settleTime), func() error {
+		s, err := m.read(ctx)
+		if err != nil {
+			return err
+		}
+		p := m.plannerAfterwards(s, before.networks)
+		if !m.Rollback {
+			for _, x := range p.moves {
+				if err := m.checkRegistered(ctx, x.to.Name, p.targets(&x)); err != nil {
+					return err
+				}
+			}
+		}
+		var lost []string
+		lost, compared = losses(before, m.observe(ctx, p, destinations))
+		if len(lost) > 0 {
+			return errors.New(strings.Join(lost, "; "))
+		}
+		return nil
+	})
+	if err != nil {
+		return cmp.Or(ctx.Err(), fmt.Errorf("%w: %w; run `overlayctl doctor --cluster`", ErrNotKept, err))
+	}
+	if compared > 0 {
+		m.report("Compared with the start: no port, place of data or encryption that this host can see has changed (%d checked).", compared)
+	}
+	return nil
+}
+
+// plannerAfterwards has a move to each of some networks. It does without the sources, which a rollback has removed.
+func (m *Migration) plannerAfterwards(s *snapshot, networks []string) *planner {
+	p := &planner{snapshot: s, Options: m.Options}
+	for _, name := range networks {
+		if n := s.network(name); n != nil {
+			p.moves = append(p.moves, move{from: dockerapi.Network{ID: removedID + name}, to: *n})
+		}
+	}
+	p.index()
+	return p
+}
