@@ -29,9 +29,12 @@ func Sh(t testing.TB, format string, args ...any) string {
 	return out
 }
 
+// Emulated reports whether the test runs in the guest of `make stock`, which is slow and has IPVS.
+func Emulated() bool { return os.Getenv("OVERLAYD_TEST_GUEST") != "" }
+
 // Patience is the time limit of one step. It is longer in the guest of `make stock`, whose CPU is emulated.
 func Patience() time.Duration {
-	if os.Getenv("OVERLAYD_TEST_GUEST") != "" {
+	if Emulated() {
 		return 6 * time.Minute
 	}
 	return 2 * time.Minute

@@ -84,9 +84,6 @@ func dockersPaths() []path {
 	}
 }
 
-// slowAnswer is how long a response may take under emulation.
-const slowAnswer = 30 * time.Second
-
 // get requests the file small or large.
 func (p path) get(file string, timeout time.Duration) error {
 	client := http.Client{Timeout: timeout, Transport: &http.Transport{DisableKeepAlives: true}}

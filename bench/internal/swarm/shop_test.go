@@ -78,9 +78,9 @@ networks:
 )
 
 // newShop boots the hosts, and gives each the image. overlayd is in no cluster yet.
-func newShop(t *testing.T, hosts int) shop {
+func newShop(t *testing.T, hosts int, options ...func(*swarm)) shop {
 	linktest.Need(t, "nginx")
-	s := shop{newSwarm(t)}
+	s := shop{newSwarm(t, options...)}
 	hosttest.Sh(t, `cd %s; mkdir -p image/{etc,tmp,www}
 		install "$(command -v nginx)" image/bin
 		for library in $(ldd image/bin/nginx | grep -o '/[^ ]*'); do install -D $library image/$library; done
@@ -157,9 +157,16 @@ func (s shop) answers(path string) {
 	})
 }
 
+// slowAnswer is how long a response may take under emulation.
+const slowAnswer = 30 * time.Second
+
 // fetch requests /small or /large. closed means that the host refused or closed the connection without an answer.
 func fetch(h *host, port int, path string) (closed bool, err error) {
-	client := http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
+	timeout := 5 * time.Second
+	if hosttest.Emulated() {
+		timeout = slowAnswer
+	}
+	client := http.Client{Timeout: timeout, Transport: &http.Transport{DisableKeepAlives: true}}
 	res, err := client.Get(fmt.Sprintf("http://%s:%d%s", h.address(), port, path))
 	if err != nil {
 		return !os.IsTimeout(err), err
@@ -176,6 +183,16 @@ func fetch(h *host, port int, path string) (closed bool, err error) {
 // where a proxy is down, as a cloud's load balancer does. An error from a proxy, a timeout or a short body is a failure.
 func (s shop) underLoad(what string, f func()) int {
 	s.t.Helper()
+	return s.requesting([]string{"/small", "/large"}, what, f)
+}
+
+// requesting is underLoad for some paths. Under emulation it sends a request every 2 s.
+func (s shop) requesting(paths []string, what string, f func()) int {
+	s.t.Helper()
+	interval := 50 * time.Millisecond
+	if hosttest.Emulated() {
+		interval = 2 * time.Second
+	}
 	var (
 		requests sync.WaitGroup
 		mu       sync.Mutex
@@ -185,13 +202,13 @@ func (s shop) underLoad(what string, f func()) int {
 	start := time.Now()
 	ctx, stop := context.WithCancel(s.t.Context())
 	requests.Go(func() {
-		for tick := time.Tick(50 * time.Millisecond); ctx.Err() == nil; sent++ {
+		for tick := time.Tick(interval); ctx.Err() == nil; sent++ {
 			<-tick
 			n := sent
 			requests.Go(func() {
 				closed, err := true, error(nil)
 				for i := 0; closed && i < len(s.hosts); i++ {
-					closed, err = fetch(s.hosts[(n/2+i)%len(s.hosts)], 8080, []string{"/small", "/large"}[n%2])
+					closed, err = fetch(s.hosts[(n/2+i)%len(s.hosts)], 8080, paths[n%len(paths)])
 				}
 				if err != nil {
 					mu.Lock()

@@ -23,6 +23,40 @@ type swarm struct {
 	hosts  []*host // those that run, the oldest first
 	booted int     // numbers the hosts
 	setup  string  // the command that the first host has printed for the others
+
+	floating     bool   // the nodes advertise addresses that the switch translates, as a cloud's router does
+	dataPath     bool   // see withDataPath
+	enginePrefix string // of the command that starts dockerd
+}
+
+// floatingIPs makes the switch translate 203.0.113.N to 192.0.2.N, also between two of its hosts.
+const floatingIPs = `table ip cloud {
+	chain forward { type filter hook forward priority 0; }
+	chain in { type nat hook prerouting priority -100; dnat to ip daddr map { 203.0.113.1 : 192.0.2.1, 203.0.113.2 : 192.0.2.2 }; }
+	chain out { type nat hook postrouting priority 100; ct status dnat snat to ip saddr map { 192.0.2.1 : 203.0.113.1, 192.0.2.2 : 203.0.113.2 }; }
+}`
+
+// withFloatingIPs is an option of newSwarm for up to two hosts.
+func withFloatingIPs(s *swarm) {
+	s.floating = true
+	hosttest.Sh(s.t, `nft '%s'
+		sysctl -qw net.ipv4.ip_forward=1 net.ipv4.conf.{all,switch}.send_redirects=0
+		sysctl -qew net.bridge.bridge-nf-call-iptables=0`, floatingIPs)
+	s.t.Cleanup(func() { hosttest.Sh(s.t, "nft delete table ip cloud; sysctl -qw net.ipv4.ip_forward=0") })
+}
+
+// advertising returns the flags with which a host enters the Swarm.
+func (s *swarm) advertising(h *host) string {
+	if s.floating {
+		return fmt.Sprintf("--advertise-addr 203.0.113.%d --listen-addr 0.0.0.0", h.number)
+	}
+	if s.dataPath {
+		return "--advertise-addr eth0 --data-path-addr private"
+	}
+	if h.manager {
+		return "--advertise-addr eth0"
+	}
+	return ""
 }
 
 type host struct {
@@ -57,7 +91,7 @@ func (h *host) until(format string, args ...any) (out string) {
 }
 
 // newSwarm returns a Swarm of one manager, whose overlayd is in no cluster yet.
-func newSwarm(t *testing.T) *swarm {
+func newSwarm(t *testing.T, options ...func(*swarm)) *swarm {
 	linktest.Root(t)
 	linktest.Need(t, "dockerd", "docker", "busybox", "iptables", "nsenter", "openssl")
 	s := &swarm{t: t, dir: t.TempDir()}
@@ -78,9 +112,12 @@ func newSwarm(t *testing.T) *swarm {
 		install -D "$(command -v busybox)" image/bin/busybox
 		ln -s busybox image/bin/sh
 		tar -C image -cf image.tar .`, s.dir)
+	for _, option := range options {
+		option(s)
+	}
 	first := s.create(1)
 	first.manager = true
-	first.sh("docker swarm init --advertise-addr eth0 --task-history-limit 1")
+	first.sh("docker swarm init %s --task-history-limit 1", s.advertising(first))
 	return s
 }
 
@@ -93,7 +130,10 @@ func (s *swarm) setUp() {
 func (s *swarm) boot(h *host) {
 	h.Host, h.joined = hosttest.Boot(s.t, s.dir, h.name, fmt.Sprintf("02:00:00:00:00:%02x", h.number)), ""
 	h.sh("rm -rf /etc/docker/daemon.json /etc/overlayd; ip address add %s/24 dev eth0; ip route add default via 192.0.2.254", h.address())
-	_, err := fmt.Fprintf(h.Commands, "overlayd --metrics '' 2>>%s.overlayd\nuntil [ -S /run/docker/plugins/overlayd.sock ]; do sleep 0.1; done; dockerd\n", h.name)
+	if s.dataPath {
+		h.plugPrivate()
+	}
+	_, err := fmt.Fprintf(h.Commands, "overlayd --metrics '' 2>>%s.overlayd\nuntil [ -S /run/docker/plugins/overlayd.sock ]; do sleep 0.1; done; %sdockerd\n", h.name, s.enginePrefix)
 	linktest.Must(s.t, err)
 	h.until("docker version")
 }
@@ -111,7 +151,7 @@ func (s *swarm) create(number int) *host {
 // join makes a host a worker of the Swarm.
 func (s *swarm) join(h *host) {
 	m := s.managers()[0]
-	h.sh("docker swarm join --token %s %s", m.until("docker swarm join-token -q worker"), m.address())
+	h.sh("docker swarm join %s --token %s %s", s.advertising(h), m.until("docker swarm join-token -q worker"), m.address())
 	h.joined = m.address()
 }
 

@@ -1,0 +1,117 @@
+//go:build e2e
+
+package swarm
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/overlayd/overlayd/bench/internal/hosttest"
+)
+
+// likeSnap is an option of newSwarm that gives each dockerd a mount namespace of its own.
+func likeSnap(s *swarm) { s.enginePrefix = "unshare --mount " }
+
+// withDataPath is an option of newSwarm that gives each host the second interface "private" for Docker's overlay.
+func withDataPath(s *swarm) {
+	s.dataPath = true
+	hosttest.Sh(s.t, "ip link add private up type bridge")
+	s.t.Cleanup(func() { hosttest.Sh(s.t, "ip link del private") })
+}
+
+func (h *host) privateAddress() string { return fmt.Sprint("198.51.100.", h.number) }
+
+// plugPrivate connects a new host to the bridge of withDataPath. A veth would pass GSO packets of any size.
+func (h *host) plugPrivate() {
+	hosttest.Sh(h.t, "ip link add p%s up master private gso_max_segs 1 type veth peer name private netns %d", h.name, h.PID)
+	h.sh("ip address add %s/24 dev private; ip link set private up gso_max_segs 1", h.privateAddress())
+}
+
+// TestUnusualSwarm has a data path of its own behind a hop that limits only UDP, engines like the snap, an encrypted ingress network, a
+// rule for Docker's mesh, and a manager without tasks.
+//
+//test:docker
+func TestUnusualSwarm(t *testing.T) {
+	s := newShop(t, 2, withDataPath, likeSnap)
+	h1, h2 := s.hosts[0], s.hosts[1]
+	hosttest.Sh(t, "nft 'table bridge hop { chain f { type filter hook forward priority filter; meta l4proto udp meta length > 1400 drop; }; }'")
+	defer hosttest.Sh(t, "nft delete table bridge hop")
+	const create = "service create -d --no-resolve-image --network edge --endpoint-mode dnsrr --update-monitor 500ms "
+	s.docker(create + "--name web --constraint node.hostname==h2 shop /serve api")
+	h1.sh("docker run -d --name client --stop-timeout 0 shop busybox sleep 1d; docker network connect edge client")
+	const get = "docker exec client busybox timeout 4 busybox wget -qO /dev/null http://%s"
+	h1.until(get, "web/small")
+	if _, err := h1.try(get, "web/large"); err == nil {
+		t.Fatal("a large response passes without protection")
+	}
+	h1.sh("{ overlayctl doctor --standalone || true; } | tr -s '\\n ' ' ' | grep 'path to 198.51.100.2 carries packets of 1400 bytes'")
+	h1.sh("overlayctl docker protect | grep 'overlay network edge carries packets of 1350 bytes'")
+	h1.sh(get, "web/large")
+
+	s.setUpAll()
+	if nodes := h1.sh("overlayctl node ls -o json"); strings.Contains(nodes, "192.0.2.") {
+		t.Fatalf("the nodes have addresses outside the data path: %s", nodes)
+	}
+	h1.sh("echo y | docker network rm ingress")
+	s.docker("network create -d overlay --ingress --opt encrypted ingress")
+	s.docker("service update -d --endpoint-mode vip --publish-add 8080:80 web")
+	s.converged()
+	s.awaitPlan()
+	const rule = "DOCKER-USER -i eth0 -o docker_gwbridge -p tcp --dport 8080 -j DROP"
+	h2.sh("iptables -I " + rule)
+	s.migration(h1, "--yes", "1", "DOCKER-USER", "--accept ports:h2")
+	h2.sh("iptables -D " + rule)
+
+	first := make(chan string)
+	go func() {
+		out, err := h1.try(migrate + "--yes")
+		first <- fmt.Sprint(out, err)
+	}()
+	h1.until("docker config ls | grep overlayd-migration")
+	s.migration(h1, "--yes", "1", "another migration is running")
+	out := <-first
+	t.Log(out)
+	for _, want := range []string{"Kept: this host sends the containers' traffic by private", "Kept: the routing mesh is encrypted", "<nil>"} {
+		if !strings.Contains(out, want) {
+			t.Fatalf("the output lacks %q", want)
+		}
+	}
+	h1.sh("! docker config ls | grep overlayd-migration")
+	h1.sh("overlayctl network ls --format '{{.Name}} {{.Encrypted}}' | grep 'swarm-ingress true'")
+	h1.until(get, "web/large")
+	hosttest.Await(t, "the routing mesh", func() error { _, err := fetch(h1, 8080, "/large"); return err })
+}
+
+// TestContainersOfSwarm checks the names while the daemon hangs, and the route of multicast.
+//
+//test:docker
+func TestContainersOfSwarm(t *testing.T) {
+	s := newSwarm(t)
+	h := s.hosts[0]
+	s.setUp()
+	const create = "network create -d overlayd:swarm --attachable "
+	s.docker(create + "--subnet 10.61.0.0/24 -o overlayd.multicast-route=false a")
+	s.docker(create + "--subnet 10.62.0.0/24 b")
+	s.docker(create + "--subnet 10.63.0.0/24 c")
+	s.docker("service create -d --no-resolve-image --name web --network a box busybox sleep 1d")
+	h.until("docker rm -f client; docker run -d --name client --stop-timeout 0 --network a box busybox sleep 1d")
+	const route = "docker exec client busybox ip route get 239.2.2.3"
+	h.sh(route + " | grep 'src 172\\.'")
+	h.sh("docker network connect b client; docker network connect c client")
+	h.sh(route + " | grep 'src 10.62.'")
+	h.sh("docker restart client")
+	h.sh(route + " | grep -E 'src 10.6[23].'")
+
+	const (
+		lookUp = "docker exec client busybox timeout 2 busybox nslookup -type=a web"
+		signal = "for p in /proc/[0-9]*; do if grep -qx overlayd $p/comm; then kill -%s ${p#/proc/}; fi; done 2>/dev/null"
+		lease  = "nsenter --net=$(docker inspect -f '{{.NetworkSettings.SandboxKey}}' client) nft list set inet overlayd-dns-lease alive | grep 127.0.0.11"
+	)
+	h.until(lookUp)
+	h.sh(signal, "STOP")
+	h.until(lookUp)
+	h.sh("! " + lease)
+	h.sh(signal, "CONT")
+	h.until(lease)
+}

@@ -1,0 +1,188 @@
+//go:build e2e
+
+package swarm
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/overlayd/overlayd/bench/internal/hosttest"
+	"github.com/overlayd/overlayd/vtep/link/linktest"
+)
+
+// siteFile is a stack whose requests pass a proxy, a global service and a database. Its parameters are the endpoint mode and the mode of
+// the published port.
+const siteFile = `version: "3.8"
+services:
+  proxy:
+    image: shop
+    command: [/serve, proxy]
+    environment: [UPSTREAM=web:80]
+    networks: [edge]
+    ports: [{target: 80, published: 8080, mode: %[2]s}]
+    deploy:
+      endpoint_mode: %[1]s
+      placement: {constraints: [node.hostname == h1]}
+      update_config: {monitor: 500ms}
+  web:
+    image: shop
+    command: [/serve, web]
+    environment: [UPSTREAM=backend:80]
+    networks: [edge, default]
+    deploy: {mode: global, endpoint_mode: %[1]s, update_config: {order: start-first, monitor: 500ms}}
+  db:
+    image: shop
+    command: [/serve, api]
+    labels: {overlayd.policy.ingress: "site_web:80"}
+    volumes: ["data:/data"]
+    networks: {default: {aliases: [backend]}}
+    deploy:
+      endpoint_mode: %[1]s
+      placement: {constraints: [node.hostname == h1]}
+      update_config: {monitor: 500ms}
+  seed:
+    image: shop
+    command: [busybox, "true"]
+    environment: [DB=backend:80]
+    deploy: {endpoint_mode: %[1]s, restart_policy: {condition: none}}
+networks:
+  edge: {external: true}
+  default: {}
+volumes:
+  data: {}
+`
+
+// tasksOf returns the IDs of all tasks that a service has had, and their nodes.
+func (s shop) tasksOf(service string) []string {
+	return strings.Fields(s.docker("service ps --format '{{.ID}}@{{.Node}}' %s", service))
+}
+
+// restartsOnce requires that a change gives the proxy and the database one new task each on h1, and the job none.
+func (s shop) restartsOnce(change func()) {
+	s.t.Helper()
+	added := map[string]int{"site_proxy": 1, "site_db": 1, "site_seed": 0}
+	before := map[string]int{}
+	for name := range added {
+		before[name] = len(s.tasksOf(name))
+	}
+	change()
+	for name, want := range added {
+		tasks := s.tasksOf(name)
+		if len(tasks) != before[name]+want || want > 0 && !strings.HasSuffix(tasks[0], "@h1") {
+			s.t.Errorf("%s had %d tasks, and has %v", name, before[name], tasks)
+		}
+	}
+}
+
+// avoidHairpin runs the rules that doctor prints, in its order.
+func (s shop) avoidHairpin() {
+	s.t.Helper()
+	var reports []string
+	for _, h := range s.hosts {
+		reports = append(reports, h.until("{ overlayctl doctor --standalone || true; } | grep -A20 hairpin"))
+	}
+	for _, chain := range []string{"INPUT", "OUTPUT"} {
+		for i, report := range reports {
+			rule := regexp.MustCompile("iptables -t nat -I " + chain + " .*").FindString(report)
+			if rule == "" {
+				s.t.Fatalf("doctor prints no rule for %s:\n%s", chain, report)
+			}
+			s.hosts[1-i].sh("%s", rule)
+		}
+	}
+	for _, h := range s.hosts { // the flows from before the rules keep their way through the router
+		h.sh("conntrack -D -p udp --dport 4789 || true")
+	}
+	hosttest.Sh(s.t, "nft add rule ip cloud forward udp dport 4789 drop") // so that a relapse shows
+}
+
+// TestReadmeSteps diagnoses, protects and migrates a Swarm in a cloud, and then leaves overlayd again. Where the kernel has IPVS, the
+// services have Docker's service addresses and its routing mesh.
+//
+//test:docker
+//test:stock
+func TestReadmeSteps(t *testing.T) {
+	linktest.Need(t, "conntrack", "nft")
+	s := newShop(t, 2, withFloatingIPs)
+	h1 := s.hosts[0]
+	s.write("site.yaml", fmt.Sprintf(siteFile, "dnsrr", "host"))
+	if hosttest.Emulated() {
+		s.write("site.yaml", fmt.Sprintf(siteFile, "vip", "ingress"))
+	}
+	s.docker("swarm update --task-history-limit 20")
+	s.deployStack("site")
+	h1.until("docker service ps site_seed | grep Complete")
+	s.converged()
+	serves := func(path string) {
+		t.Helper()
+		hosttest.Await(t, "answers for "+path, func() error {
+			for range 12 { // so that both tasks of web answer
+				if _, err := fetch(h1, 8080, path); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	}
+	serves("/small")
+
+	h1.sh("{ overlayctl doctor || true; } | tr -s '\\n ' ' ' | grep 'run .overlayctl docker protect'")
+	s.avoidHairpin()
+	serves("/small")
+	lost := s.requesting([]string{"/small"}, "protect", func() {
+		for _, h := range s.hosts {
+			h.sh("overlayctl docker protect | grep 'overlay network edge carries packets of 1400 bytes'")
+		}
+	})
+	serves("/large")
+	lost += s.underLoad("setup", func() {
+		s.setUpAll()
+		s.awaitPlan()
+	})
+	if lost > 0 {
+		t.Errorf("protect and setup have lost %d requests", lost)
+	}
+	if !hosttest.Emulated() { // it only gives the figure to compare with
+		s.underLoad("docker service update --force", func() {
+			s.docker("service ls -q -f name=site_proxy -f name=site_web -f name=site_db | xargs -n 1 docker service update -d --force")
+			s.converged()
+			serves("/large")
+		})
+	}
+
+	// h1 has more tasks, so the Swarm would give the database to h2.
+	s.docker("service update -d --constraint-rm 'node.hostname == h1' site_db")
+	s.converged()
+	original := s.specs()
+	s.restartsOnce(func() {
+		s.underLoad("migrate", func() {
+			s.migration(h1, "--yes", "0", "Kept: site_db has the volume site_data on h1", "The job site_seed stays", "Compared with the start")
+			serves("/large")
+		})
+	})
+	h1.sh("overlayctl policy list | grep site_db")
+	if lost := s.requesting([]string{"/large"}, "on overlayd", func() { serves("/large") }); lost > 0 {
+		t.Errorf("%d requests have failed after the migration", lost)
+	}
+
+	s.migration(h1, "--yes --rollback", "1", "--accept policy:site_db")
+	s.restartsOnce(func() {
+		s.underLoad("migrate --rollback", func() {
+			s.migration(h1, "--yes --rollback --accept policy", "0")
+			serves("/large")
+		})
+	})
+	s.isAsBefore(original)
+	lost = s.underLoad("leave", func() {
+		for i := range s.hosts {
+			h := s.hosts[len(s.hosts)-1-i] // the manager is the last
+			h.sh("overlayctl leave --force --destroy-cluster; docker plugin rm --force overlayd:swarm overlayd/net:1")
+		}
+	})
+	if lost > 0 {
+		t.Errorf("leaving has lost %d requests", lost)
+	}
+	serves("/large")
+}
