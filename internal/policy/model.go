@@ -131,15 +131,29 @@ func (p *Policy) Selects(s *Subject) bool {
 
 // LabelKeys adds the keys of the subjects' labels that the policy tests.
 func (p *Policy) LabelKeys(keys map[string]bool) {
-	add := func(s *Selector) {
+	for _, s := range p.selectors() {
 		for _, r := range s.Labels {
 			keys[r.Key] = true
 		}
 	}
-	add(&p.Selector)
-	for _, r := range slices.Concat(p.Rules[:]...) {
-		for i := range r.Peers {
-			add(&r.Peers[i].Subjects)
+}
+
+// SubjectNames adds the names that the policy tests.
+func (p *Policy) SubjectNames(names map[string]bool) {
+	for _, s := range p.selectors() {
+		if s.Name != "" {
+			names[s.Name] = true
 		}
 	}
+}
+
+// selectors returns the policy's own selector and those of its peers.
+func (p *Policy) selectors() []Selector {
+	all := []Selector{p.Selector}
+	for _, r := range slices.Concat(p.Rules[:]...) {
+		for _, peer := range r.Peers {
+			all = append(all, peer.Subjects)
+		}
+	}
+	return all
 }

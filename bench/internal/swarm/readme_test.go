@@ -35,7 +35,7 @@ services:
   db:
     image: shop
     command: [/serve, api]
-    labels: {overlayd.policy.ingress: "site_web:80"}
+    labels: {overlayd.policy.ingress: "web:80"}
     volumes: ["data:/data"]
     networks: {default: {aliases: [backend]}}
     deploy:

@@ -2,6 +2,7 @@ package netpolicy
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strings"
 
@@ -90,12 +91,7 @@ func (n *Network) HasLocalPolicy() bool {
 // World returns the policies and the subjects. A local subject has the ID of its interface.
 func (n *Network) World() *policy.World {
 	w := &policy.World{Policies: slices.Clip(n.Policies), Subjects: make([]policy.Subject, 0, len(n.Endpoints))}
-	aliases := map[string][]string{} // of services
-	for _, e := range n.Endpoints {
-		if e.Service != nil {
-			aliases[e.Service.Name] = e.Service.Aliases
-		}
-	}
+	aliases := n.serviceAliases()
 	add := func(s policy.Subject, spec string) {
 		if s.Group = n.Name; spec != "" {
 			p, _ := policyfile.Load(n.Name, s.Name, spec) // as in Stored.Apply
@@ -130,6 +126,17 @@ func (n *Network) World() *policy.World {
 	return w
 }
 
+// serviceAliases is keyed by the name of the service.
+func (n *Network) serviceAliases() map[string][]string {
+	aliases := map[string][]string{}
+	for _, e := range n.Endpoints {
+		if e.Service != nil {
+			aliases[e.Service.Name] = e.Service.Aliases
+		}
+	}
+	return aliases
+}
+
 func (n *Network) containers() []*endpoint.Record {
 	return slices.DeleteFunc(slices.Clone(n.Records), (*endpoint.Record).Vacated)
 }
@@ -148,18 +155,30 @@ func subjectOf(e *statev1.Endpoint, aliases map[string][]string) policy.Subject 
 			s.Labels[key] = value
 		}
 	}
+	if short := nameInStack(e.Container, s.Labels); short != "" {
+		s.Names = append(s.Names, short)
+	}
 	return s
 }
 
 // Traits returns what other hosts need to know of this host's containers and the managers lack, by the ID of the endpoint. Only labels
 // that a policy tests leave the host.
 func (n *Network) Traits(w *policy.World) map[string]*statev1.Traits {
-	tested, due := map[string]bool{}, map[string]*statev1.Traits{}
+	tested, named, due := map[string]bool{}, map[string]bool{}, map[string]*statev1.Traits{}
 	for i := range w.Policies {
 		w.Policies[i].LabelKeys(tested)
+		w.Policies[i].SubjectNames(named)
 	}
+	aliases := n.serviceAliases()
 	for _, r := range n.containers() {
-		want, stored := &statev1.Traits{Labels: LabelTexts(r.Identity.Labels, tested)}, n.Stored(r)
+		stored, keys := n.Stored(r), tested
+		// A service with the endpoint mode dnsrr has no record with its aliases. Other hosts derive its short name from the stack.
+		short := nameInStack(stored.GetContainer(), r.Identity.Labels)
+		if named[short] && !slices.Contains(aliases[stored.Container.Services[0]], short) {
+			keys = maps.Clone(tested)
+			keys[StackLabel] = true
+		}
+		want := &statev1.Traits{Labels: LabelTexts(r.Identity.Labels, keys)}
 		if r.Identity.Problem == "" { // an image must not raise the cluster version
 			want.Policy = r.Identity.Policy
 		}

@@ -98,6 +98,25 @@ func TestOnlyTestedLabelsLeaveTheHost(t *testing.T) {
 	}
 }
 
+// A service with the endpoint mode dnsrr has no record, so only the task's host knows its name in the stack.
+func TestShortNameOfATaskReachesOtherHosts(t *testing.T) {
+	there := shop(dbSpec)
+	there.Self = "there"
+	there.Records[0].ID = "2"
+	there.Records[0].Identity.Labels = map[string]string{StackLabel: "Shop"}
+	if due := there.Traits(there.World()); len(due) > 0 {
+		t.Errorf("the service's record has the alias, but the managers get %v", due)
+	}
+	delete(there.Endpoints, "6")
+
+	here := shop(dbSpec)
+	delete(here.Endpoints, "6")
+	here.Endpoints["2"].Traits = there.Traits(there.World())["2"]
+	if !here.World().Allows(toDB(2)) {
+		t.Errorf("api does not match the task of shop_api, which has the traits %v", here.Endpoints["2"].Traits)
+	}
+}
+
 func TestRemedyAllowsThePacket(t *testing.T) {
 	for source, want := range map[int]string{2: `{from: ["api"], ports: [5432/tcp]}`, 4: `["10.0.0.4/32"]`, 9: `["10.0.0.9/32"]`} {
 		w, p := shop(`{"select":"db","ingress":[]}`).World(), toDB(source)

@@ -8,12 +8,10 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/agent/endpoint"
 	"github.com/overlayd/overlayd/cmd/internal/docker/inventory"
+	"github.com/overlayd/overlayd/cmd/internal/netpolicy"
 	"github.com/overlayd/overlayd/internal/policy"
 	"github.com/overlayd/overlayd/internal/policy/policyfile"
 )
-
-// stackLabel has the stack of a task. Its service is called STACK_NAME, and has NAME as an alias.
-const stackLabel = "com.docker.stack.namespace"
 
 // composeLabels are those that Compose gives both to each container and to the images that it builds.
 var composeLabels = []string{"com.docker.compose.project", "com.docker.compose.service", "com.docker.compose.version"}
@@ -85,7 +83,7 @@ func identityOf(x *inventory.Container, at *inventory.Attachment, image map[stri
 	out := endpoint.Identity{Described: true, Names: append(slices.Clone(at.Aliases), strings.ToLower(x.Name))}
 	if x.Task != "" {
 		out.Names = append(out.Names, x.Service)
-		if short, is := strings.CutPrefix(x.Service, strings.ToLower(x.Labels[stackLabel])+"_"); is && !inherited(stackLabel) {
+		if short, is := strings.CutPrefix(x.Service, strings.ToLower(x.Labels[netpolicy.StackLabel])+"_"); is && !inherited(netpolicy.StackLabel) {
 			out.Names = append(out.Names, short)
 		}
 	}

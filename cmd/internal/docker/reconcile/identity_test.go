@@ -7,6 +7,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/agent/endpoint"
 	"github.com/overlayd/overlayd/cmd/internal/docker/inventory"
+	"github.com/overlayd/overlayd/cmd/internal/netpolicy"
 	"github.com/overlayd/overlayd/internal/policy/policyfile"
 )
 
@@ -24,7 +25,7 @@ func TestIdentity(t *testing.T) {
 		"an image that Compose built": {labels{service: "db", "com.docker.compose.config-hash": "1"}, labels{service: "db"}, true, false, service + ":db"},
 		"that image, without Compose": {labels{service: "db"}, labels{service: "db"}, true, false, "map[]"},
 		"a second exception":          {container: labels{policyfile.IngressLabel: "10.0.0.0/8 except 10.1.0.0/16, 10.2.0.0/16"}, want: `"ingress":[]} container`},
-		"the name in a stack":         {labels{stackLabel: "Shop"}, nil, true, false, "[shop_db.1 shop_db db]"},
+		"the name in a stack":         {labels{netpolicy.StackLabel: "Shop"}, nil, true, false, "[shop_db.1 shop_db db]"},
 		"a policy of its own":         {container: own, want: `"from":["api"]`},
 		"the image's policy":          {container: own, image: own, want: `"ingress":[]} container Shop_db.1: the label`},
 		"the image is unread":         {container: own, unread: true, want: "closed"},
