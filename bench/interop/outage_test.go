@@ -223,6 +223,14 @@ func TestTunnelWithoutDaemon(t *testing.T) {
 				}
 				bulk(t, d.plain[0], d.plain[1], netip.AddrFrom4([4]byte{10, 9, byte(family), 2}))
 			}
+			// Over IPv6, the manager receives in userspace from a peer that answers no probe.
+			settled(t, "the manager's probes to fail", func() (bool, string) {
+				log := d.manager.daemon.log()
+				return strings.Contains(log, "state=lost"), log
+			})
+			for family := range 2 {
+				bulk(t, d.plain[0], d.plain[1], netip.AddrFrom4([4]byte{10, 9, byte(family), 2}))
+			}
 		})
 	}
 }

@@ -376,6 +376,9 @@ func (in *Ingress) check(n *Network, f []byte, fault frame.Fault) (DropReason, g
 		return NestedVXLAN, 0
 	}
 	sum := gso.Verify(f, &in.p)
+	if sum == gso.Wrong {
+		sum = completeTunnelled(f, &in.p)
+	}
 	// The source comes last: nothing is learned from a frame that is dropped.
 	switch {
 	case sum == gso.Wrong:

@@ -9,7 +9,9 @@ import (
 	"github.com/google/gopacket/layers"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/dataplane/frame"
 	"github.com/overlayd/overlayd/dataplane/frametest"
+	"github.com/overlayd/overlayd/dataplane/gso"
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
@@ -32,6 +34,37 @@ func TestIngressSumsLargeSegmentsOnce(t *testing.T) {
 		if len(items) != 1 || !bytes.Equal(onTheWire(&items[0]), c.frame) || (items[0].Offload.Flags == header.VirtioFlagNeedsCsum) != c.partial {
 			t.Errorf("%s: %+v", name, items)
 		}
+	}
+}
+
+// Over a virtual link, a frame in a container's own tunnel arrives with only the pseudo-header sum.
+func TestIngressCompletesTunnelledChecksums(t *testing.T) {
+	payload := frametest.Opts{Payload: 101}
+	for name, tunnelled := range map[string][]byte{
+		"TCP": frametest.TCP4(payload).Bytes(), "TCP over IPv6": frametest.TCP6(payload).Bytes(), "UDP": frametest.UDP4(payload).Bytes(),
+	} {
+		t.Run(name, func(t *testing.T) {
+			tunnel := frametest.Opts{DstPort: 8472, Data: encap(7, tunnelled)}
+			for _, want := range [][]byte{frametest.UDP4(tunnel).Bytes(), frametest.UDP6(tunnel).Bytes()} {
+				sent := bytes.Clone(want)
+				inside := sent[len(sent)-len(tunnelled):]
+				var p frame.Parsed
+				p.Parse(inside)
+				gso.MakePartial(inside, &p)
+				w := newWorld(t, full, peerA)
+				items := w.receive(Received{From: peerA, Data: encap(testVNI, sent)})
+				if len(items) != 1 || !bytes.Equal(onTheWire(&items[0]), want) {
+					t.Fatalf("items: %+v", items)
+				}
+
+				inside[5] ^= 1 // only the tunnel's checksum covers this MAC address
+				w.receive(Received{From: peerA, Data: encap(testVNI, sent)})
+				corrupt := bytes.Clone(want)
+				corrupt[len(corrupt)-1] ^= 1
+				w.receive(Received{From: peerA, Data: encap(testVNI, corrupt)})
+				w.wantDropped(t, BadChecksum, 2)
+			}
+		})
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/checksum"
 	"github.com/overlayd/overlayd/dataplane/frame"
+	"github.com/overlayd/overlayd/dataplane/gso"
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
@@ -23,6 +24,26 @@ var faultReasons = [frame.NumFaults]DropReason{
 // nested reports whether b is itself a datagram to the VXLAN port.
 func nested(b []byte, p *frame.Parsed, port uint16) bool {
 	return p.Proto == header.ProtoUDP && p.L4Off != 0 && binary.BigEndian.Uint16(b[p.L4Off+2:]) == port
+}
+
+// completeTunnelled finishes the checksum offload of a frame in a container's own VXLAN tunnel, and verifies b again. p must come from
+// parsing b, whose checksum is wrong.
+//
+// Linux computes a tunnel's UDP checksum as if the device had already finished the checksum inside (local checksum offload). A virtual
+// link finishes none. The tunnel's checksum still detects corruption, except in the bytes that the unfinished one would have covered.
+func completeTunnelled(b []byte, p *frame.Parsed) gso.Checksum {
+	start := int(p.PayloadOff) + header.VXLANLen
+	if p.Proto != header.ProtoUDP || start > p.End {
+		return gso.Wrong
+	}
+	tunnelled := b[start:p.End]
+	var q frame.Parsed
+	fault := q.Parse(tunnelled)
+	if fault != frame.Sound || gso.Verify(tunnelled, &q) != gso.Partial {
+		return gso.Wrong
+	}
+	gso.CompleteTransport(tunnelled, &q)
+	return gso.Verify(b, p)
 }
 
 // innerECN returns the ECN field of the packet in b, or Not-ECT for a non-IP frame.
