@@ -20,7 +20,14 @@ var lastEngine atomic.Int64
 func isEngine(pid int) bool {
 	folder := "/proc/" + strconv.Itoa(pid)
 	name, _ := os.ReadFile(folder + "/comm") // empty if the process has exited
-	return string(name) == "dockerd\n" && Inode(folder+"/ns/net") == Inode("/proc/self/ns/net")
+	return string(name) == "dockerd\n" && belongsToRoot(folder) && Inode(folder+"/ns/net") == Inode("/proc/self/ns/net")
+}
+
+// belongsToRoot matters because any user can give a process that name, and mounts of its own.
+func belongsToRoot(process string) bool {
+	var stat unix.Stat_t
+	err := unix.Stat(process, &stat)
+	return err == nil && stat.Uid == 0
 }
 
 // engineProcess returns the ID of this host's dockerd, or 0.
