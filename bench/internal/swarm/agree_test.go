@@ -8,6 +8,9 @@ import (
 	"io"
 	"maps"
 	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -15,6 +18,7 @@ import (
 	"github.com/overlayd/overlayd/bench/internal/hosttest"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
 const (
@@ -81,6 +85,7 @@ func (s *swarm) hasNodes(h *host, want []string) error {
 func (s *swarm) serves() {
 	s.t.Helper()
 	hosttest.Await(s.t, "requests to reach the wanted tasks", func() error {
+		s.killDismantled()
 		tasks, err := s.managers()[0].try("docker service ps web client --no-trunc --filter desired-state=running --format '{{.Name}} {{.ID}} {{.Node}} {{.CurrentState}} {{.Error}}'")
 		want, clients := map[string]bool{}, map[string]string{}
 		for line := range strings.Lines(tasks) {
@@ -102,16 +107,33 @@ func (s *swarm) serves() {
 			if h.drained {
 				continue
 			}
-			// Docker may unmount a running container's root on the host, and `docker exec` then fails for good (moby issue 47408).
-			const enter = "nsenter --target $(docker inspect -f '{{.State.Pid}}' %s) --net --mount --root --wd "
-			const fetch = "/bin/sh -ec 'for i in $(busybox seq %d); do busybox timeout 3 busybox wget -qO- http://web/hostname; done' | sort -u"
-			out, err := h.try(enter+fetch, clients[h.name], requests)
+			out, err := h.try("docker exec %s busybox sh -ec 'for i in $(busybox seq %d); do busybox timeout 3 busybox wget -qO- http://web/hostname; done' | sort -u", clients[h.name], requests)
 			if err != nil || !slices.Equal(slices.Sorted(strings.FieldsSeq(out)), slices.Sorted(maps.Keys(want))) {
 				return fmt.Errorf("the client on %s reaches %q (%v), and the tasks are\n%s", h.name, out, err, tasks)
 			}
 		}
 		return nil
 	})
+}
+
+// dismantled matches dockerd's log line about a running container that it has cleaned up as if it had exited.
+var dismantled = regexp.MustCompile(`cleanup: failed to delete container from containerd: cannot delete running task (\w+)`)
+
+// killDismantled lets the Swarm replace the victims of a race in Docker 28, in which no network driver has a part.
+//
+// The engine removes a network with its last old task, as after a reboot. A new task that starts just then fails, and the engine starts
+// it again. If the exit event of the first attempt comes late, the engine takes all interfaces and the root from the running container.
+func (s *swarm) killDismantled() {
+	for _, h := range s.hosts {
+		log, err := os.ReadFile(filepath.Join(s.dir, h.name+".log"))
+		linktest.Must(s.t, err)
+		for _, match := range dismantled.FindAllSubmatch(log, -1) {
+			_, err := h.try("docker kill %s", match[1]) // it fails once the container has ended
+			if err == nil {
+				s.t.Logf("killed the container %.12s on %s, which Docker had cleaned up while it ran", match[1], h.name)
+			}
+		}
+	}
 }
 
 // published returns the answers at the host's port, up to the first error.
