@@ -35,7 +35,23 @@ func (n *node) Diagnose(ctx context.Context, req *overlaydv1.DiagnoseRequest) (_
 		return nil, err
 	}
 	all := slices.Insert(others, 0, own)
-	return &overlaydv1.DiagnoseResponse{Findings: merge.Reports(all...), Nodes: slices.Insert(answered, 0, own.Node), Notes: rules.Abridge(merge.Notes(all...))}, nil
+	res := &overlaydv1.DiagnoseResponse{
+		Findings: merge.Reports(all...), Nodes: slices.Insert(answered, 0, own.Node), Notes: rules.Abridge(merge.Notes(all...)),
+	}
+	if req.Mesh && req.Test { // a quick report has no containers
+		res.Mesh = meshCheck(all)
+	}
+	return res, nil
+}
+
+func meshCheck(reports []*peerv1.Report) *overlaydv1.MeshCheck {
+	check := new(overlaydv1.MeshCheck)
+	for _, r := range reports {
+		if r.MeshChecked {
+			check.Nodes = append(check.Nodes, r.Node)
+		}
+	}
+	return check
 }
 
 // Snapshot serves GetSnapshot of the API.

@@ -72,11 +72,10 @@ func (m *Migration) Run(ctx context.Context, approved *Plan) (*Plan, error) {
 		o.Networks = append(o.Networks, n.From)
 		o.Subnets[n.From], _ = netip.ParsePrefix(n.Subnet) // an existing network may have none yet
 	}
-	s, err := m.readPatiently(ctx)
+	before, err := m.observeSources(ctx, o)
 	if err != nil {
 		return nil, err
 	}
-	before := m.observe(ctx, newPlanner(s, o), sources)
 	last, err := m.runSteps(ctx, o)
 	if err != nil || m.NoCheck {
 		return last, err

@@ -15,6 +15,9 @@ import (
 // route gives the model Docker's peers, and a device for each other address of h2.
 func (m model) route(peers string, devices map[string]string) {
 	m.underlay = &underlay{peers: convert.Addrs(strings.Fields(peers)), devices: map[netip.Addr]string{}}
+	for _, n := range m.cluster.nodes {
+		m.underlay.checked = append(m.underlay.checked, n.Name)
+	}
 	for address, device := range devices {
 		m.underlay.devices[netip.MustParseAddr(address)] = device
 	}
@@ -84,6 +87,11 @@ func TestInvariants(t *testing.T) {
 		"both meshes encrypted": {change: mesh(true, true, true), options: back, want: "encryption:ingress"},
 		"no filter":             {change: func(m model) { add(meshPort)(m); m.route(shared, nil) }, want: "ports:all"},
 		"unknown filters":       {change: func(m model) { add(meshPort)(m); m.route(shared, nil); m.underlay.filtersErr = errors.New("no") }, want: "!ports:unknown"},
+		"a silent or older node": {change: func(m model) {
+			add(meshPort)(m)
+			m.route(shared, nil)
+			m.underlay.checked = m.underlay.checked[:1]
+		}, want: "!ports:unknown"},
 		"a filter": {change: func(m model) {
 			add(meshPort)(m)
 			m.route(shared, nil)

@@ -26,6 +26,7 @@ type underlay struct {
 	devices map[netip.Addr]string // by which this host reaches each address of a node, or on which it has that address
 
 	filters    []*overlaydv1.Finding // about rules that treat the two routing meshes differently
+	checked    []string              // the members whose firewalls were searched for such rules
 	filtersErr error
 }
 
@@ -48,7 +49,7 @@ func (m *Migration) readUnderlay(ctx context.Context, s *snapshot) (*underlay, e
 	maps.Copy(u.devices, ownAddresses())
 	publishes := slices.ContainsFunc(s.services, func(x *service) bool { return len(x.Spec.meshPorts()) > 0 })
 	if publishes && s.cluster.err == nil {
-		u.filters, u.filtersErr = m.readFilters(ctx)
+		u.filters, u.checked, u.filtersErr = m.readFilters(ctx)
 	}
 	return u, nil
 }
@@ -78,14 +79,15 @@ func ownAddresses() map[netip.Addr]string {
 }
 
 // readFilters asks the daemons, because only they can read the firewalls of the other nodes.
-func (m *Migration) readFilters(ctx context.Context) ([]*overlaydv1.Finding, error) {
+func (m *Migration) readFilters(ctx context.Context) (filters []*overlaydv1.Finding, checked []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, doctorTime)
 	defer cancel()
-	res, err := m.Cluster.Diagnose(ctx, &overlaydv1.DiagnoseRequest{Cluster: true, Test: true}) // a quick report has no containers
+	res, err := m.Cluster.Diagnose(ctx, &overlaydv1.DiagnoseRequest{Cluster: true, Test: true, Mesh: true})
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	return slices.DeleteFunc(res.Findings, func(f *overlaydv1.Finding) bool { return f.Check != "mesh_filter" }), nil
+	filters = slices.DeleteFunc(res.Findings, func(f *overlaydv1.Finding) bool { return f.Check != "mesh_filter" })
+	return filters, res.Mesh.GetNodes(), nil
 }
 
 // comparePaths checks that both drivers send between the nodes by the same interfaces.
@@ -225,7 +227,24 @@ func (p *planner) comparePortFilters() {
 		nodes := strings.Join(append([]string{f.Node}, f.OtherNodes...), ", ")
 		p.changes(portsKind, f.Node, holds, "on "+nodes+", "+f.Problem, f.Remedy)
 	}
+	unchecked := p.uncheckedFirewalls()
+	if len(unchecked) > 0 {
+		p.changes(portsKind, "unknown", holds, "overlayd on "+strings.Join(unchecked, ", ")+" has not reported its firewall",
+			"see `overlayctl doctor --cluster`, upgrade nodes older than 0.5.0")
+		return
+	}
 	if len(p.underlay.filters) == 0 {
 		p.keeps(portsKind, "all", holds)
 	}
+}
+
+// uncheckedFirewalls returns the members that serve the routing mesh, and whose firewalls are unknown.
+func (p *planner) uncheckedFirewalls() (names []string) {
+	for _, n := range p.nodes {
+		member := p.cluster.memberOf(&n)
+		if n.ready() && member != nil && !slices.Contains(p.underlay.checked, member.Name) {
+			names = append(names, member.Name)
+		}
+	}
+	return names
 }

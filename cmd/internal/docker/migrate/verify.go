@@ -33,7 +33,7 @@ type side bool
 const sources, destinations side = false, true
 
 // observe looks at one side of the moves.
-func (m *Migration) observe(ctx context.Context, p *planner, at side) *observation {
+func (m *Migration) observe(ctx context.Context, p *planner, at side) (*observation, error) {
 	o := &observation{homes: map[string]string{}, answers: map[string]answer{}, encrypted: map[string]bool{}}
 	for _, x := range p.moves {
 		o.networks = append(o.networks, x.to.Name)
@@ -44,7 +44,7 @@ func (m *Migration) observe(ctx context.Context, p *planner, at side) *observati
 		}
 	}
 	if m.NoCheck {
-		return o
+		return o, nil
 	}
 	for _, x := range p.moves {
 		subject := "the network " + x.to.Name
@@ -52,11 +52,30 @@ func (m *Migration) observe(ctx context.Context, p *planner, at side) *observati
 			x.from, x.to = x.to, x.from
 		}
 		o.encrypted[subject] = p.isEncrypted(&x.to)
-		m.probeTasks(ctx, p.targets(&x), subject, o.answers)
+		err := m.probeTasks(ctx, p.targets(&x), subject, o.answers)
+		if err != nil {
+			return nil, fmt.Errorf("the tasks on %s cannot be probed: %w", x.to.Name, err)
+		}
 	}
 	onOverlayd := (at == destinations) != p.Rollback
 	m.observeMesh(ctx, p, onOverlayd, o)
-	return o
+	return o, nil
+}
+
+// observeSources reads the tasks again for each attempt, because one may have been replaced.
+func (m *Migration) observeSources(ctx context.Context, o Options) (before *observation, err error) {
+	err = retry(ctx, min(m.Timeout, settleTime), func() error {
+		s, err := m.readPatiently(ctx)
+		if err != nil {
+			return err
+		}
+		before, err = m.observe(ctx, newPlanner(s, o), sources)
+		if err != nil {
+			return fmt.Errorf("%w; run the command as root on the engine's host, or skip the checks with --no-check", err)
+		}
+		return nil
+	})
+	return before, err
 }
 
 // isEncrypted asks overlayd about its own networks.
@@ -70,11 +89,14 @@ func (p *planner) isEncrypted(n *dockerapi.Network) bool {
 }
 
 // probeTasks records the worst answer of each service's tasks for each of its ports.
-func (m *Migration) probeTasks(ctx context.Context, targets []target, network string, answers map[string]answer) {
+func (m *Migration) probeTasks(ctx context.Context, targets []target, network string, answers map[string]answer) error {
 	targets, _ = withoutPolicies(targets)
 	ns, err := m.enter(ctx, targets)
-	if err != nil { // the step "check" has other ways, and fails on an error
-		return
+	if errors.Is(err, errNoLocalTask) { // the step "check" has other ways
+		return nil
+	}
+	if err != nil {
+		return err
 	}
 	defer ns.Close()
 	var (
@@ -96,7 +118,7 @@ func (m *Migration) probeTasks(ctx context.Context, targets []target, network st
 			})
 		}
 	}
-	_ = probing.Wait() // no probe fails
+	return probing.Wait()
 }
 
 // observeMesh connects to the published TCP ports on this host.
@@ -174,8 +196,12 @@ func (m *Migration) verify(ctx context.Context, before *observation) error {
 				}
 			}
 		}
+		after, err := m.observe(ctx, p, destinations)
+		if err != nil {
+			return err
+		}
 		var lost []string
-		lost, compared = losses(before, m.observe(ctx, p, destinations))
+		lost, compared = losses(before, after)
 		if len(lost) > 0 {
 			return errors.New(strings.Join(lost, "; "))
 		}

@@ -26,10 +26,17 @@ var meshTask = netip.MustParseAddr("10.254.240.2")
 // meshFilter reports rules that treat a Swarm's published ports differently in Docker's routing mesh and in overlayd's. Docker forwards
 // them to docker_gwbridge, and overlayd to its own gateway interface. `overlayctl docker migrate` asks for this finding.
 func meshFilter(s *facts.Snapshot, r *report) {
-	inSwarm := slices.ContainsFunc(s.Inner, func(n *facts.Namespace) bool { return n.SwarmTunnel() != nil })
-	uplink, _ := s.Host.Uplink()
-	if s.Daemon == nil || !inSwarm || s.Host.Firewall == nil || uplink == "" {
+	if s.Daemon == nil || s.Host.Firewall == nil {
 		return
+	}
+	r.MeshChecked = true
+	inSwarm := slices.ContainsFunc(s.Inner, func(n *facts.Namespace) bool { return n.SwarmTunnel() != nil })
+	if !inSwarm {
+		return
+	}
+	uplink, _ := s.Host.Uplink()
+	if uplink == "" { // without a default route, clients may come by any device
+		uplink = "*"
 	}
 	for _, site := range s.Host.Sites() {
 		if site.Device != dockerapi.GatewayBridge || site.Six() {

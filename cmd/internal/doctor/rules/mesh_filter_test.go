@@ -28,3 +28,18 @@ func TestMeshFilter(t *testing.T) {
 		}
 	}
 }
+
+func TestMeshFilterNeedsTheFirewall(t *testing.T) {
+	s := flannelHost()
+	s.Host.Firewall, s.Daemon = nil, new(facts.Daemon)
+	r := newReport(s)
+	meshFilter(s, r)
+	if r.MeshChecked {
+		t.Error("a firewall that was not read counts as checked")
+	}
+	s.Host.Firewall = recorded("mesh_by_client")
+	meshFilter(s, r)
+	if !r.MeshChecked {
+		t.Error("a firewall that was read counts as unknown")
+	}
+}

@@ -105,6 +105,7 @@ type DiagnoseRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cluster       bool                   `protobuf:"varint,1,opt,name=cluster,proto3" json:"cluster,omitempty"` // check all nodes, not only the local one
 	Test          bool                   `protobuf:"varint,2,opt,name=test,proto3" json:"test,omitempty"`       // first exchange test packets with the peers, which takes up to 3 s
+	Mesh          bool                   `protobuf:"varint,3,opt,name=mesh,proto3" json:"mesh,omitempty"`       // fill DiagnoseResponse.mesh; it needs test
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -153,11 +154,19 @@ func (x *DiagnoseRequest) GetTest() bool {
 	return false
 }
 
+func (x *DiagnoseRequest) GetMesh() bool {
+	if x != nil {
+		return x.Mesh
+	}
+	return false
+}
+
 type DiagnoseResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Findings      []*Finding             `protobuf:"bytes,1,rep,name=findings,proto3" json:"findings,omitempty"`
 	Nodes         []string               `protobuf:"bytes,2,rep,name=nodes,proto3" json:"nodes,omitempty"` // names of the nodes that answered
 	Notes         []string               `protobuf:"bytes,3,rep,name=notes,proto3" json:"notes,omitempty"` // what was measured or skipped, and problems that are over
+	Mesh          *MeshCheck             `protobuf:"bytes,4,opt,name=mesh,proto3" json:"mesh,omitempty"`   // absent unless it is requested, and before 0.5.0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -213,6 +222,58 @@ func (x *DiagnoseResponse) GetNotes() []string {
 	return nil
 }
 
+func (x *DiagnoseResponse) GetMesh() *MeshCheck {
+	if x != nil {
+		return x.Mesh
+	}
+	return nil
+}
+
+// MeshCheck says where the check mesh_filter has run. The firewall of any other node is unknown.
+type MeshCheck struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Nodes         []string               `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"` // names
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MeshCheck) Reset() {
+	*x = MeshCheck{}
+	mi := &file_overlayd_v1_doctor_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MeshCheck) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MeshCheck) ProtoMessage() {}
+
+func (x *MeshCheck) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_v1_doctor_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MeshCheck.ProtoReflect.Descriptor instead.
+func (*MeshCheck) Descriptor() ([]byte, []int) {
+	return file_overlayd_v1_doctor_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *MeshCheck) GetNodes() []string {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
 // Finding describes one problem.
 type Finding struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -233,7 +294,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_overlayd_v1_doctor_proto_msgTypes[4]
+	mi := &file_overlayd_v1_doctor_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -245,7 +306,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_doctor_proto_msgTypes[4]
+	mi := &file_overlayd_v1_doctor_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -258,7 +319,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_doctor_proto_rawDescGZIP(), []int{4}
+	return file_overlayd_v1_doctor_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Finding) GetWeight() string {
@@ -345,14 +406,18 @@ const file_overlayd_v1_doctor_proto_rawDesc = "" +
 	"\x18overlayd/v1/doctor.proto\x12\voverlayd.v1\"\x14\n" +
 	"\x12GetSnapshotRequest\"1\n" +
 	"\x13GetSnapshotResponse\x12\x1a\n" +
-	"\bsnapshot\x18\x01 \x01(\fR\bsnapshot\"?\n" +
+	"\bsnapshot\x18\x01 \x01(\fR\bsnapshot\"S\n" +
 	"\x0fDiagnoseRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\bR\acluster\x12\x12\n" +
-	"\x04test\x18\x02 \x01(\bR\x04test\"p\n" +
+	"\x04test\x18\x02 \x01(\bR\x04test\x12\x12\n" +
+	"\x04mesh\x18\x03 \x01(\bR\x04mesh\"\x9c\x01\n" +
 	"\x10DiagnoseResponse\x120\n" +
 	"\bfindings\x18\x01 \x03(\v2\x14.overlayd.v1.FindingR\bfindings\x12\x14\n" +
 	"\x05nodes\x18\x02 \x03(\tR\x05nodes\x12\x14\n" +
-	"\x05notes\x18\x03 \x03(\tR\x05notes\"\x9e\x02\n" +
+	"\x05notes\x18\x03 \x03(\tR\x05notes\x12*\n" +
+	"\x04mesh\x18\x04 \x01(\v2\x16.overlayd.v1.MeshCheckR\x04mesh\"!\n" +
+	"\tMeshCheck\x12\x14\n" +
+	"\x05nodes\x18\x01 \x03(\tR\x05nodes\"\x9e\x02\n" +
 	"\aFinding\x12\x16\n" +
 	"\x06weight\x18\x01 \x01(\tR\x06weight\x12\x14\n" +
 	"\x05check\x18\x02 \x01(\tR\x05check\x12\x18\n" +
@@ -383,25 +448,27 @@ func file_overlayd_v1_doctor_proto_rawDescGZIP() []byte {
 	return file_overlayd_v1_doctor_proto_rawDescData
 }
 
-var file_overlayd_v1_doctor_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_overlayd_v1_doctor_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_overlayd_v1_doctor_proto_goTypes = []any{
 	(*GetSnapshotRequest)(nil),  // 0: overlayd.v1.GetSnapshotRequest
 	(*GetSnapshotResponse)(nil), // 1: overlayd.v1.GetSnapshotResponse
 	(*DiagnoseRequest)(nil),     // 2: overlayd.v1.DiagnoseRequest
 	(*DiagnoseResponse)(nil),    // 3: overlayd.v1.DiagnoseResponse
-	(*Finding)(nil),             // 4: overlayd.v1.Finding
+	(*MeshCheck)(nil),           // 4: overlayd.v1.MeshCheck
+	(*Finding)(nil),             // 5: overlayd.v1.Finding
 }
 var file_overlayd_v1_doctor_proto_depIdxs = []int32{
-	4, // 0: overlayd.v1.DiagnoseResponse.findings:type_name -> overlayd.v1.Finding
-	2, // 1: overlayd.v1.DoctorService.Diagnose:input_type -> overlayd.v1.DiagnoseRequest
-	0, // 2: overlayd.v1.DoctorService.GetSnapshot:input_type -> overlayd.v1.GetSnapshotRequest
-	3, // 3: overlayd.v1.DoctorService.Diagnose:output_type -> overlayd.v1.DiagnoseResponse
-	1, // 4: overlayd.v1.DoctorService.GetSnapshot:output_type -> overlayd.v1.GetSnapshotResponse
-	3, // [3:5] is the sub-list for method output_type
-	1, // [1:3] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	5, // 0: overlayd.v1.DiagnoseResponse.findings:type_name -> overlayd.v1.Finding
+	4, // 1: overlayd.v1.DiagnoseResponse.mesh:type_name -> overlayd.v1.MeshCheck
+	2, // 2: overlayd.v1.DoctorService.Diagnose:input_type -> overlayd.v1.DiagnoseRequest
+	0, // 3: overlayd.v1.DoctorService.GetSnapshot:input_type -> overlayd.v1.GetSnapshotRequest
+	3, // 4: overlayd.v1.DoctorService.Diagnose:output_type -> overlayd.v1.DiagnoseResponse
+	1, // 5: overlayd.v1.DoctorService.GetSnapshot:output_type -> overlayd.v1.GetSnapshotResponse
+	4, // [4:6] is the sub-list for method output_type
+	2, // [2:4] is the sub-list for method input_type
+	2, // [2:2] is the sub-list for extension type_name
+	2, // [2:2] is the sub-list for extension extendee
+	0, // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_overlayd_v1_doctor_proto_init() }
@@ -415,7 +482,7 @@ func file_overlayd_v1_doctor_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_overlayd_v1_doctor_proto_rawDesc), len(file_overlayd_v1_doctor_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

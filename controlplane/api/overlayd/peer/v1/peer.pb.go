@@ -459,8 +459,9 @@ type Report struct {
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`         // its name
 	Findings      []*v11.Finding         `protobuf:"bytes,2,rep,name=findings,proto3" json:"findings,omitempty"` // about the node itself
 	Symptoms      []*Symptom             `protobuf:"bytes,3,rep,name=symptoms,proto3" json:"symptoms,omitempty"`
-	Tested        bool                   `protobuf:"varint,4,opt,name=tested,proto3" json:"tested,omitempty"` // it has exchanged test packets
-	Notes         []string               `protobuf:"bytes,5,rep,name=notes,proto3" json:"notes,omitempty"`    // see overlayd.v1.DiagnoseResponse
+	Tested        bool                   `protobuf:"varint,4,opt,name=tested,proto3" json:"tested,omitempty"`                              // it has exchanged test packets
+	Notes         []string               `protobuf:"bytes,5,rep,name=notes,proto3" json:"notes,omitempty"`                                 // see overlayd.v1.DiagnoseResponse
+	MeshChecked   bool                   `protobuf:"varint,6,opt,name=mesh_checked,json=meshChecked,proto3" json:"mesh_checked,omitempty"` // see overlayd.v1.MeshCheck
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -528,6 +529,13 @@ func (x *Report) GetNotes() []string {
 		return x.Notes
 	}
 	return nil
+}
+
+func (x *Report) GetMeshChecked() bool {
+	if x != nil {
+		return x.MeshChecked
+	}
+	return false
 }
 
 // Symptom is a fault between the reporting node and a peer.
@@ -1505,13 +1513,14 @@ const file_overlayd_peer_v1_peer_proto_rawDesc = "" +
 	"for_worker\x18\x03 \x01(\bR\tforWorker\"v\n" +
 	"\x10DiagnoseResponse\x120\n" +
 	"\bfindings\x18\x01 \x03(\v2\x14.overlayd.v1.FindingR\bfindings\x120\n" +
-	"\x06report\x18\x02 \x01(\v2\x18.overlayd.peer.v1.ReportR\x06report\"\xb3\x01\n" +
+	"\x06report\x18\x02 \x01(\v2\x18.overlayd.peer.v1.ReportR\x06report\"\xd6\x01\n" +
 	"\x06Report\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x120\n" +
 	"\bfindings\x18\x02 \x03(\v2\x14.overlayd.v1.FindingR\bfindings\x125\n" +
 	"\bsymptoms\x18\x03 \x03(\v2\x19.overlayd.peer.v1.SymptomR\bsymptoms\x12\x16\n" +
 	"\x06tested\x18\x04 \x01(\bR\x06tested\x12\x14\n" +
-	"\x05notes\x18\x05 \x03(\tR\x05notes\"\x91\x01\n" +
+	"\x05notes\x18\x05 \x03(\tR\x05notes\x12!\n" +
+	"\fmesh_checked\x18\x06 \x01(\bR\vmeshChecked\"\x91\x01\n" +
 	"\aSymptom\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\tR\x04peer\x12\x18\n" +
