@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// The Swarm places each new task anew, whatever volumes the old one had. So a service with local data gets constraints for the
+// The Swarm places each new task anew, whatever volumes and host ports the old one had. So such a service gets constraints for the
 // duration of the move. A change of constraints restarts no task that meets them.
 
 // addedConstraints holds the constraints that the migration has added, separated by commas. It is a stored format.
@@ -14,6 +14,7 @@ const addedConstraints = "overlayd.v1.added-constraints"
 
 type mount struct {
 	Type, Source  string
+	Target        string
 	ReadOnly      bool
 	VolumeOptions struct {
 		DriverConfig struct {
@@ -27,8 +28,13 @@ type mount struct {
 var systemFolders = []string{"/dev", "/etc/localtime", "/etc/timezone", "/proc", "/run", "/sys", "/var/run"}
 
 // holdsLocalData reports whether a task may write something to the mount that its successor needs.
-func (m mount) holdsLocalData() bool {
-	if m.ReadOnly || m.Source == "" { // an anonymous volume ends with its task
+func (m mount) holdsLocalData() bool { return m.isLocal() && !m.ReadOnly }
+
+func (m mount) isAnonymous() bool { return m.Type == "volume" && m.Source == "" }
+
+// isLocal reports whether the mount may have other contents on another node.
+func (m mount) isLocal() bool {
+	if m.Source == "" { // it ends with its task
 		return false
 	}
 	if m.Type == "bind" {
@@ -40,11 +46,15 @@ func (m mount) holdsLocalData() bool {
 	return (m.Type == "volume" || m.Type == "") && !byPlugin && !remote
 }
 
-// localData describes the mounts of a service that hold local data.
-func localData(s *spec) (out []string) {
+func (s *spec) writesLocalData() bool {
+	return slices.ContainsFunc(s.TaskTemplate.ContainerSpec.Mounts, mount.holdsLocalData)
+}
+
+// localMounts describes the mounts of a service that differ between nodes.
+func localMounts(s *spec) (out []string) {
 	for _, m := range s.TaskTemplate.ContainerSpec.Mounts {
 		switch {
-		case !m.holdsLocalData():
+		case !m.isLocal():
 		case m.Type == "bind":
 			out = append(out, "the folder "+m.Source)
 		default:
@@ -54,11 +64,38 @@ func localData(s *spec) (out []string) {
 	return out
 }
 
-// homes returns the sorted IDs of the nodes on which a service has local data. A global service stays on its nodes by itself.
-func (s *service) homes() (nodes []string) {
-	if s.job() || s.Spec.Mode.Replicated == nil || len(localData(&s.Spec)) == 0 {
+// needsSpareNode reports whether an update has to start a task on another node than its predecessor's. Constraints would stall it.
+func (s *service) needsSpareNode() bool {
+	if s.Spec.update().Order != startFirst {
+		return false
+	}
+	limit := s.Spec.TaskTemplate.Placement.MaxReplicas
+	nodesAreFull := limit > 0 && s.replicas() >= limit*len(s.nodes())
+	return s.Spec.holdsHostPort() || nodesAreFull
+}
+
+// homes returns the nodes on which a service has local mounts or a host port. A global service stays on its nodes by itself.
+func (s *service) homes() []string {
+	if s.job() || s.Spec.Mode.Replicated == nil {
 		return nil
 	}
+	if s.Spec.writesLocalData() {
+		return s.nodes()
+	}
+	if s.needsSpareNode() { // each of its updates changes the nodes, so all have its files and get its clients
+		return nil
+	}
+	if s.Spec.holdsHostPort() || len(localMounts(&s.Spec)) > 0 {
+		return s.nodes()
+	}
+	return nil
+}
+
+// needsEachHome is false for a service that only reads its mounts, for which any of its homes will do.
+func (s *service) needsEachHome() bool { return s.Spec.writesLocalData() || s.Spec.holdsHostPort() }
+
+// nodes returns the sorted IDs of the nodes that have a wanted task.
+func (s *service) nodes() (nodes []string) {
 	for _, t := range s.tasks {
 		if t.wanted() && t.NodeID != "" {
 			nodes = append(nodes, t.NodeID)
@@ -75,7 +112,7 @@ func (p *planner) constraintsFor(s *service) (out []string) {
 		constraint = strings.ReplaceAll(constraint, " ", "")
 		return strings.HasPrefix(constraint, "node.id==") || strings.HasPrefix(constraint, "node.hostname==")
 	}
-	if len(homes) == 0 || slices.ContainsFunc(s.Spec.TaskTemplate.Placement.Constraints, namesNode) {
+	if len(homes) == 0 || s.needsSpareNode() || slices.ContainsFunc(s.Spec.TaskTemplate.Placement.Constraints, namesNode) {
 		return nil
 	}
 	for _, n := range p.nodes {
@@ -147,21 +184,41 @@ func (p *planner) compareData() {
 		if len(homes) == 0 || !p.onSource(s) {
 			continue
 		}
-		name := s.Spec.Name
-		holds := fmt.Sprintf("%s has %s on %s", name, strings.Join(localData(&s.Spec), " and "), p.hostnames(homes))
+		name, mounts := s.Spec.Name, localMounts(&s.Spec)
+		if s.Spec.holdsHostPort() && !s.needsSpareNode() {
+			p.keeps(portsKind, name, fmt.Sprintf("%s has its host ports on %s", name, p.hostnames(homes)))
+		}
+		if len(mounts) == 0 {
+			continue
+		}
+		holds := fmt.Sprintf("%s has %s on %s", name, strings.Join(mounts, " and "), p.hostnames(homes))
+		useStopFirst := "run `docker service update --update-order stop-first " + name + "`"
 		bySlot := slices.ContainsFunc(s.Spec.TaskTemplate.ContainerSpec.Mounts, func(m mount) bool {
 			return m.holdsLocalData() && strings.Contains(m.Source, ".Task.Slot")
 		})
 		switch {
-		case len(homes) == 1:
+		case s.needsSpareNode():
+			p.changes(dataKind, name, holds, "its host port or its limit of replicas sends a start-first update to another node", useStopFirst)
+		case len(homes) == 1, !s.Spec.writesLocalData():
 			p.keeps(dataKind, name, holds)
 		case bySlot:
 			p.changes(dataKind, name, holds, "an update may give a slot another of these nodes, without its data", "run each slot as a service with a constraint")
 		case s.Spec.update().Order == startFirst:
-			p.changes(dataKind, name, holds, "a start-first update may leave one of these nodes without a task",
-				"run `docker service update --update-order stop-first "+name+"`")
+			p.changes(dataKind, name, holds, "a start-first update may leave one of these nodes without a task", useStopFirst)
 		default: // a node that has just lost its task has the fewest, and gets the next
 			p.keeps(dataKind, name, holds)
+		}
+	}
+}
+
+// warnOfAnonymousVolumes does not refuse, because no order of steps keeps such a volume, and most are caches.
+func (p *planner) warnOfAnonymousVolumes(s *service) {
+	if s.job() {
+		return
+	}
+	for _, m := range s.Spec.TaskTemplate.ContainerSpec.Mounts {
+		if m.isAnonymous() {
+			p.warn("The volume of %s at %s has no name, so each new task gets an empty one. Copy what you need from it first.", s.Spec.Name, m.Target)
 		}
 	}
 }

@@ -31,6 +31,10 @@ func (m model) addFinished(name string, fields ...string) {
 	}
 }
 
+const onePerNode = `"TaskTemplate":{"Placement":{"MaxReplicas":1}}`
+
+var readOnly = mounts(`{"Type":"volume","Source":"a","ReadOnly":true}`)
+
 func mounts(list string) string { return containerSpec(`"Mounts":[` + list + `]`) }
 
 func TestInvariants(t *testing.T) {
@@ -98,14 +102,20 @@ func TestInvariants(t *testing.T) {
 			m.underlay.filters = []*overlaydv1.Finding{{Node: "h2"}}
 		}, want: "!ports:h2"},
 
-		"a volume":              {change: add(one, volume), want: "data:x"},
-		"a folder":              {change: add(one, mounts(`{"Type":"bind","Source":"/runner"}`)), want: "data:x"},
-		"a volume on each node": {change: add(volume), want: "data:x"},
-		"start-first":           {change: add(volume, gentle), want: "!data:x"},
-		"a volume of a slot":    {change: add(mounts(`{"Type":"volume","Source":"d{{.Task.Slot}}"}`)), want: "!data:x"},
-		"a global service":      {change: add(global, volume)},
+		"a volume":                {change: add(one, volume), want: "data:x"},
+		"a folder":                {change: add(one, mounts(`{"Type":"bind","Source":"/runner"}`)), want: "data:x"},
+		"a volume on each node":   {change: add(volume), want: "data:x"},
+		"start-first":             {change: add(volume, gentle), want: "!data:x"},
+		"a volume of a slot":      {change: add(mounts(`{"Type":"volume","Source":"d{{.Task.Slot}}"}`)), want: "!data:x"},
+		"start-first on one node": {change: add(one, volume, gentle), want: "data:x"},
+		"start-first, host port":  {change: add(one, volume, gentle, hostPort), want: "!data:x"},
+		"start-first, full node":  {change: add(one, volume, gentle, onePerNode), want: "!data:x"},
+		"a read-only volume":      {change: add(readOnly, gentle), want: "data:x"},
+		"a host port":             {change: add(one, hostPort), want: "ports:x"},
+		"a host port that moves":  {change: add(one, hostPort, gentle, readOnly)},
+		"a global service":        {change: add(global, volume)},
 		"no local data": {change: add(one, mounts(`{"Type":"bind","Source":"/var/run/docker.sock"},{"Type":"tmpfs"},{"Type":"volume"},
-			{"Type":"volume","Source":"a","ReadOnly":true},{"Type":"volume","Source":"b","VolumeOptions":{"DriverConfig":{"Name":"rexray"}}},
+			{"Type":"volume","Source":"b","VolumeOptions":{"DriverConfig":{"Name":"rexray"}}},
 			{"Type":"volume","Source":"c","VolumeOptions":{"DriverConfig":{"Options":{"type":"nfs"}}}}`))},
 
 		"the order of networks stays":   {change: aliased("old")},
@@ -156,25 +166,37 @@ func TestConstraints(t *testing.T) {
 		fields []string
 		want   string
 	}{
-		"one node":        {[]string{one}, "[node.id==h1]"},
-		"two of three":    {nil, "[node.id!=h3]"},
-		"beside a label":  {[]string{one, `"TaskTemplate":{"Placement":{"Constraints":["node.labels.ssd==1"]}}`}, "[node.labels.ssd==1 node.id==h1]"},
-		"it names a node": {[]string{one, `"TaskTemplate":{"Placement":{"Constraints":["node.hostname == h1"]}}`}, "[node.hostname == h1]"},
+		"one node":        {[]string{volume, one}, "[node.id==h1]"},
+		"two of three":    {[]string{volume}, "[node.id!=h3]"},
+		"beside a label":  {[]string{volume, one, `"TaskTemplate":{"Placement":{"Constraints":["node.labels.ssd==1"]}}`}, "[node.labels.ssd==1 node.id==h1]"},
+		"it names a node": {[]string{volume, one, `"TaskTemplate":{"Placement":{"Constraints":["node.hostname == h1"]}}`}, "[node.hostname == h1]"},
+		"read-only":       {[]string{readOnly, one}, "[node.id==h1]"},
+		"a host port":     {[]string{hostPort, one}, "[node.id==h1]"},
+		"it would stall":  {[]string{volume, one, gentle, onePerNode}, "[]"},
 	} {
 		m := newModel(t)
 		m.nodes = append(m.nodes, decode[node](t, `{"ID":"h3"}`))
-		db := m.addService("db", "edge", append(c.fields, volume)...)
+		db := m.addService("db", "edge", append(c.fields, `"TaskTemplate":{"Placement":{}}`)...) // as the docker command sends it
 		before := m.specs()
 		for !db.Spec.on("id-edge-overlayd") {
-			m.advance(forward)
+			m.advance(Options{Accept: []string{"data"}})
 		}
 		if got := fmt.Sprint(db.Spec.TaskTemplate.Placement.Constraints); got != c.want {
 			t.Errorf("%s: the constraints are %s, want %s", name, got, c.want)
 		}
-		m.finish(back)
+		m.finish(Options{Rollback: true, Accept: []string{"data"}})
 		if !slices.Equal(m.specs(), before) {
 			t.Errorf("%s: the spec was %s, and is %s", name, before, m.specs())
 		}
+	}
+}
+
+func TestAnonymousVolumeIsNamed(t *testing.T) {
+	m := newModel(t)
+	m.addService("db", "edge", mounts(`{"Type":"volume","Target":"/data"},{"Type":"tmpfs","Target":"/tmp"}`))
+	got := plan(m.snapshot, forward).Warnings
+	if len(got) != 1 || !strings.Contains(got[0], "db at /data") {
+		t.Errorf("the warnings are %q", got)
 	}
 }
 
@@ -189,7 +211,7 @@ func TestLosses(t *testing.T) {
 		answers:   map[string]answer{"open": accepted, "closing": refused, "closed": silent, "filtered": silent},
 		encrypted: map[string]bool{"mesh": false, "plain": false},
 	}
-	want := []string{"db has its data on h1, and runs on h2", "closed answered before, and does not now", "closing answered before, and does not now", "mesh is not encrypted"}
+	want := []string{"db has its data or host ports on h1, and runs on h2", "closed answered before, and does not now", "closing answered before, and does not now", "mesh is not encrypted"}
 	if got, compared := losses(before, after); !slices.Equal(got, want) || compared != 6 {
 		t.Errorf("got %q of %d", got, compared)
 	}

@@ -57,7 +57,7 @@ type Action string
 // The actions, in the order in which they run.
 const (
 	Create     Action = "create"     // a destination network
-	Constrain  Action = "constrain"  // a service to the nodes that have its data
+	Constrain  Action = "constrain"  // a service to the nodes that have its data or host ports
 	Attach     Action = "attach"     // a service to the destinations
 	Connect    Action = "connect"    // a container to a destination
 	Check      Action = "check"      // that the tasks answer on a destination

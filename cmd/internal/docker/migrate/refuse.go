@@ -77,8 +77,8 @@ func (p *planner) checkService(s *service) {
 			p.refuse("the Swarm does not update the global service %s on the paused node %s: run `docker node update --availability active %[2]s`", name, n.Description.Hostname)
 		}
 	}
-	holdsPort := slices.ContainsFunc(s.Spec.EndpointSpec.Ports, func(x port) bool { return x.PublishMode == "host" && x.PublishedPort != 0 })
-	if holdsPort && s.Spec.update().Order == startFirst && s.replicas() > 0 && (s.Spec.Mode.Global != nil || s.replicas() >= hosts) {
+	onEveryNode := s.replicas() > 0 && (s.Spec.Mode.Global != nil || s.replicas() >= hosts)
+	if onEveryNode && s.Spec.holdsHostPort() && s.Spec.update().Order == startFirst {
 		p.refuse("the service %s cannot start a new task beside the old one, which holds its host port: run `docker service update --update-order stop-first %[1]s`", name)
 	}
 	for _, key := range networkLabels(&s.Spec) {
@@ -105,6 +105,7 @@ func (p *planner) findWarnings() {
 		if s.job() {
 			p.warnOfJob(s)
 		}
+		p.warnOfAnonymousVolumes(s)
 		if id, _ := p.routedOver(&s.Spec); id == "" && isBackend(&s.Spec) && len(networkLabels(&s.Spec)) == 0 {
 			p.warn("It is unknown on which network Traefik reaches %s. Give it the label %s first.", s.Spec.Name, dockerLabel)
 		}

@@ -42,8 +42,11 @@ type spec struct {
 			Configs            []struct{ ConfigID string }
 		}
 		RestartPolicy struct{ Condition string }
-		Placement     struct{ Constraints []string }
-		Networks      []dockerapi.Attachment
+		Placement     struct {
+			Constraints []string
+			MaxReplicas int // on one node; 0 = no limit
+		}
+		Networks []dockerapi.Attachment
 	}
 	Networks     []dockerapi.Attachment // where clients before API 1.25 put them
 	UpdateConfig *updateConfig
@@ -107,6 +110,11 @@ func (s *spec) program() string {
 // meshPorts returns the ports that the routing mesh serves.
 func (s *spec) meshPorts() []port {
 	return slices.DeleteFunc(slices.Clone(s.EndpointSpec.Ports), func(x port) bool { return x.PublishMode == "host" })
+}
+
+// holdsHostPort reports whether a task binds a fixed port of its node.
+func (s *spec) holdsHostPort() bool {
+	return slices.ContainsFunc(s.EndpointSpec.Ports, func(x port) bool { return x.PublishMode == "host" && x.PublishedPort != 0 })
 }
 
 func (s *spec) stack() string { return s.Labels[stackLabel] }

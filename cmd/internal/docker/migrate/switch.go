@@ -54,7 +54,7 @@ func (p *planner) rank(s *service) int {
 	switch {
 	case p.isProxy(s):
 		return 0
-	case len(localData(&s.Spec)) > 0:
+	case s.Spec.writesLocalData():
 		return 1
 	case len(s.Spec.EndpointSpec.Ports) > 0:
 		return 2
@@ -93,7 +93,7 @@ func (p *planner) mayKeepAddress(client, server *service) bool {
 		return true
 	}
 	namesAreInImage := len(p.serversOf(client)) == 0
-	return namesAreInImage && len(localData(&server.Spec)) == 0
+	return namesAreInImage && !server.Spec.writesLocalData()
 }
 
 // shareNetwork considers only the networks that move.

@@ -39,7 +39,7 @@ func (m *Migration) update(ctx context.Context, step *Step) error {
 			Attach: "%s runs on both networks.", Detach: "%s has moved.", Rerun: "The job %s has moved, and runs again.",
 			Relabel: "Traefik's label of %s names the new network.", Unlabel: "Removed the temporary label of %s.",
 			Switch: "%s has moved.", Suspend: "%s has no label for Traefik's network until Traefik has moved.",
-			Constrain: "%s stays on the nodes with its data.", Release: "Removed the temporary constraints of %s.",
+			Constrain: "%s stays on its nodes.", Release: "Removed the temporary constraints of %s.",
 		}[step.Action], step.Name)
 	}
 	return nil

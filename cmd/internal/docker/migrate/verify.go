@@ -39,7 +39,8 @@ func (m *Migration) observe(ctx context.Context, p *planner, at side) (*observat
 		o.networks = append(o.networks, x.to.Name)
 	}
 	for _, s := range p.affected {
-		if homes := s.homes(); len(homes) > 0 && !p.accepts(dataKind, s.Spec.Name) {
+		homes := s.homes()
+		if len(homes) > 0 && s.needsEachHome() && !p.accepts(dataKind, s.Spec.Name) {
 			o.homes[s.Spec.Name] = p.hostnames(homes)
 		}
 	}
@@ -154,7 +155,7 @@ func losses(before, after *observation) (lost []string, compared int) {
 		}
 		compared++
 		if now != before.homes[name] {
-			lost = append(lost, fmt.Sprintf("%s has its data on %s, and runs on %s", name, before.homes[name], now))
+			lost = append(lost, fmt.Sprintf("%s has its data or host ports on %s, and runs on %s", name, before.homes[name], now))
 		}
 	}
 	for _, subject := range slices.Sorted(maps.Keys(before.answers)) {
