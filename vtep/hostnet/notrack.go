@@ -13,6 +13,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/nft"
 	"github.com/overlayd/overlayd/vtep/hostrules"
+	"github.com/overlayd/overlayd/vtep/underlay"
 )
 
 // VXLAN should bypass conntrack: each flow would take an entry that never sees a reply, and a full table would drop
@@ -145,6 +146,10 @@ func others(vnis []uint32) hostrules.Part {
 		if len(vnis) == 0 {
 			return
 		}
+		// The kernel's NAT hook takes from a tracked datagram the socket that the tc program has assigned. The source port then
+		// decides, and would give these to overlayd. The rule also covers overlayd's own frames if both use one VNI.
+		fromOwnPorts := []expr.Any{nft.Transport(0, 2).Load(), &expr.Cmp{Op: expr.CmpOpGte, Register: 1, Data: nft.U16(underlay.FirstPort)}}
+		w.Rule("overlayd sends from these ports", fromOwnPorts, nft.Verdict(expr.VerdictReturn))
 		// overlayd's probes and encrypted datagrams lack the flag, and have other data in place of a VNI.
 		const validVNI = 0x08
 		flags, vni := nft.Transport(header.UDPLen, 1), nft.Transport(header.UDPLen+4, 3)
