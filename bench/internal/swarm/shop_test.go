@@ -86,7 +86,10 @@ func newShop(t *testing.T, hosts int, options ...func(*swarm)) shop {
 		for library in $(ldd image/bin/nginx | grep -o '/[^ ]*'); do install -D $library image/$library; done
 		echo root:x:0:0::/: >image/etc/passwd; echo root:x:0: >image/etc/group
 		echo ok >image/www/small; head -c %d /dev/urandom >image/www/large`, s.dir, largeSize)
-	const forward = "set $to %s; proxy_pass http://$to;" // a variable makes nginx resolve the name again
+	forward := "set $to %s; proxy_pass http://$to;" // a variable makes nginx resolve the name again
+	if hosttest.Emulated() {
+		forward += " proxy_connect_timeout 10s;"
+	}
 	s.write("image/proxy.conf", fmt.Sprintf(nginxConfig, fmt.Sprintf(forward, "web")))
 	s.write("image/web.conf", fmt.Sprintf(nginxConfig, fmt.Sprintf(forward, "backend")))
 	s.write("image/paths.conf", fmt.Sprintf(nginxConfig, forwardByPath))

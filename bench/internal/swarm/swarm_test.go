@@ -39,6 +39,9 @@ const floatingIPs = `table ip cloud {
 // withFloatingIPs is an option of newSwarm for up to two hosts.
 func withFloatingIPs(s *swarm) {
 	s.floating = true
+	if hosttest.Emulated() { // Docker would load it later, and the router's rules would then see the bridged frames too
+		hosttest.Sh(s.t, "modprobe br_netfilter")
+	}
 	hosttest.Sh(s.t, `nft '%s'
 		sysctl -qw net.ipv4.ip_forward=1 net.ipv4.conf.{all,switch}.send_redirects=0
 		sysctl -qew net.bridge.bridge-nf-call-iptables=0`, floatingIPs)
