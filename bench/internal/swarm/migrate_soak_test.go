@@ -113,7 +113,12 @@ func TestMigrateObstacles(t *testing.T) {
 	s.docker("network rm edge")
 	s.docker("network rm shop_default")
 	h2.sh("ip link set eth0 mtu 1450")
-	s.migration(h1, "--yes --rollback --rerun-jobs", "0", "Created the network edge.", "Removed the network edge-overlayd")
+	code, result := "0", "Compared with the start"
+	_, errIPVS := h1.try("test -e /proc/net/ip_vs")
+	if errIPVS != nil { // Docker's mesh needs it, so the rollback does lose the port
+		code, result = "1", "the published port 8081 of mesh answered before, and does not now"
+	}
+	s.migration(h1, "--yes --rollback --rerun-jobs", code, "Created the network edge.", "Removed the network edge-overlayd", result)
 	s.answers("/small")
 	h1.until("docker exec near busybox wget -qO- http://web/small")
 }
