@@ -90,15 +90,16 @@ func TestContainersOfSwarm(t *testing.T) {
 	s := newSwarm(t)
 	h := s.hosts[0]
 	s.setUp()
+	// Docker would take a name such as "a" for the start of a local network's random ID.
 	const create = "network create -d overlayd:swarm --attachable "
-	s.docker(create + "--subnet 10.61.0.0/24 -o overlayd.multicast-route=false a")
-	s.docker(create + "--subnet 10.62.0.0/24 b")
-	s.docker(create + "--subnet 10.63.0.0/24 c")
-	s.docker("service create -d --no-resolve-image --name web --network a box busybox sleep 1d")
-	h.until("docker rm -f client; docker run -d --name client --stop-timeout 0 --network a box busybox sleep 1d")
+	s.docker(create + "--subnet 10.61.0.0/24 -o overlayd.multicast-route=false unrouted")
+	s.docker(create + "--subnet 10.62.0.0/24 second")
+	s.docker(create + "--subnet 10.63.0.0/24 third")
+	s.docker("service create -d --no-resolve-image --name web --network unrouted box busybox sleep 1d")
+	h.until("docker rm -f client; docker run -d --name client --stop-timeout 0 --network unrouted box busybox sleep 1d")
 	const route = "docker exec client busybox ip route get 239.2.2.3"
 	h.sh(route + " | grep 'src 172\\.'")
-	h.sh("docker network connect b client; docker network connect c client")
+	h.sh("docker network connect second client; docker network connect third client")
 	h.sh(route + " | grep 'src 10.62.'")
 	h.sh("docker restart client")
 	h.sh(route + " | grep -E 'src 10.6[23].'")
