@@ -67,7 +67,7 @@ cluster, run overlayctl leave before you stop overlayd.`,
 // removeRuntimeFiles removes the files beside the daemon's socket that describe the kernel's state.
 func removeRuntimeFiles(socket string) error {
 	var errs []error
-	for _, name := range []string{"applied.json", "attachments.json", "underlay.json"} {
+	for _, name := range []string{"applied.json", "attachments.json", "underlay.json", "lock", "handover", "notify"} {
 		errs = append(errs, os.RemoveAll(socket+"."+name))
 	}
 	return errors.Join(errs...)

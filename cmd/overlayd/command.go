@@ -14,6 +14,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/internal/handover"
 	"github.com/overlayd/overlayd/internal/number"
 	"github.com/overlayd/overlayd/internal/printable"
 	"github.com/overlayd/overlayd/vtep"
@@ -82,7 +83,7 @@ func newCommand(sys system) *cobra.Command {
 	var (
 		file, logLevel, socket, metrics, dataDir string
 		disable, clampMSS                        []string
-		check, routesOnly                        bool
+		check, routesOnly, withHandover          bool
 	)
 	cmd := &cobra.Command{
 		Use:   "overlayd",
@@ -104,6 +105,7 @@ or the configuration file is wrong.`,
 	flags.StringSliceVar(&clampMSS, "clamp-mss", nil, "clamp the TCP MSS to the route MTU on these `bridges`, such as docker0; overrides the key clamp_mss")
 	flags.StringSliceVar(&disable, "disable", nil, "turn off these `features`; overrides the key disable:\n"+strings.Join(featureNames(sys), ", "))
 	flags.StringVar(&dataDir, "data-dir", "", "`directory` for cluster state; overrides the key data_dir")
+	flags.BoolVar(&withHandover, "handover", false, "without systemd: take over from a daemon that has this flag too, and restart after a crash")
 	flags.StringVar(&logLevel, "log", "info", "log level: debug, info, warn or error; overrides the key log")
 	flags.StringVar(&metrics, "metrics", config.DefaultMetrics, "listen `address` for Prometheus metrics, empty to disable; overrides the key metrics")
 	flags.BoolVar(&routesOnly, "routes-only", false, "install the routes and rules that guard encrypted subnets and the VXLAN port, and exit")
@@ -147,7 +149,15 @@ or the configuration file is wrong.`,
 		if routesOnly {
 			return installRoutes(cfg, newLogger(cmd.ErrOrStderr(), cfg.Log))
 		}
-		return serve(cmd.Context(), cfg, sys, newLogger(cmd.ErrOrStderr(), cfg.Log))
+		log := newLogger(cmd.ErrOrStderr(), cfg.Log)
+		if withHandover {
+			supervised := handover.Adopt()
+			if !supervised {
+				return supervise(cmd.Context(), cfg.Socket, log)
+			}
+			setProcessName("overlayd") // it was started as "exe"
+		}
+		return serve(cmd.Context(), cfg, sys, log)
 	}
 	number.DecimalFlags(cmd)
 	return cmd

@@ -23,6 +23,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/internal/fdstore"
+	"github.com/overlayd/overlayd/internal/handover"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/internal/policy/coverage"
 	"github.com/overlayd/overlayd/internal/route"
@@ -96,7 +97,12 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 	if err != nil {
 		return err
 	}
-	defer store.Prune("") // after a failure, the next process starts afresh
+	defer func() {
+		// After a failure the next process starts afresh, unless it is the former daemon, which has worked with these descriptors.
+		if !handover.OnTrial() {
+			store.Prune("")
+		}
+	}()
 	interval, err := daemon.SdWatchdogEnabled(false)
 	if err != nil {
 		return err
@@ -149,6 +155,9 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 	member, err := newMember(cfg, tun, log)
 	dataErr, badData := errors.AsType[*controlplane.DataError](err)
 	switch {
+	case err != nil && handover.OnTrial():
+		store.Restart() // the former daemon can read its data
+		return failure{cfg.At("data_dir", err)}
 	case badData: // static networks do not need the cluster, and the operator needs the API
 		log.Error("this host stays out of its cluster until you repair that and restart overlayd; containers keep their interfaces", "error", dataErr)
 	case err != nil:

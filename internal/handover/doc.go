@@ -1,0 +1,13 @@
+// Package handover does for the daemon what systemd does: it holds the descriptors of package fdstore, and restarts a daemon that crashes
+// or hangs. A second supervisor on the host takes the descriptors from the first, and returns them if its own daemon fails.
+// See docs/adr/0058-supervisors-hand-the-descriptors-over.md.
+//
+//	supervisor.go  waits for the descriptors
+//	owner.go       runs the daemon until another supervisor gets them
+//	child.go       the daemon's process, and its notifications
+//	store.go       the descriptors, the lock and the listening socket
+//	peer.go        the protocol between supervisors
+//	pod.go         the phases that the two containers of a Kubernetes pod tell each other
+//
+// Goroutines: two for the child, one that accepts, and one for each peer. Linux only.
+package handover
