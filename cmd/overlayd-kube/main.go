@@ -16,7 +16,7 @@ import (
 
 const usage = `overlayd-kube runs in the pods of docs/deploy/kubernetes.yaml: see docs/kubernetes.md.
 
-Usage: overlayd-kube [uninstall | --version]`
+Usage: overlayd-kube [started | uninstall | --version]`
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
@@ -26,6 +26,8 @@ func main() {
 	switch strings.Join(os.Args[1:], " ") {
 	case "":
 		err = kube.Run(ctx, log)
+	case "started":
+		err = kube.Started()
 	case "uninstall":
 		err = kube.Uninstall(ctx, log)
 	case "--version":

@@ -79,9 +79,9 @@ metadata: {name: overlayd, namespace: overlayd, labels: {app.kubernetes.io/versi
 spec:
   selector:
     matchLabels: {app: overlayd}
-  # One node at a time, so the managers keep their majority. The kernel forwards meanwhile.
+  # One node at a time, so the managers keep their majority. The new pod takes over from the old one, which ends only then.
   updateStrategy:
-    rollingUpdate: {maxUnavailable: 1}
+    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
   template:
     metadata:
       labels: {app: overlayd, app.kubernetes.io/version: 0.5.0}
@@ -98,12 +98,27 @@ spec:
         - name: daemon
           image: localhost/overlayd:latest
           imagePullPolicy: IfNotPresent
-          command: [overlayd]
+          command: [overlayd, --handover]
+          env:
+            - {name: OVERLAYD_POD_DIR, value: /run/pod}
           securityContext: {privileged: true}
           resources:
             requests: {cpu: 100m, memory: 64Mi}
           terminationMessagePolicy: FallbackToLogsOnError
+          # It passes when this pod has taken over the node. Until then the former pod answers the readiness probe.
+          startupProbe:
+            exec: {command: [overlayd-kube, started]}
+            periodSeconds: 2
+            timeoutSeconds: 10
+            failureThreshold: 150
+          # --handover restarts a hung daemon sooner, and keeps its sockets. This is for a container that hangs as a whole.
+          livenessProbe:
+            exec: {command: [overlayctl, version]}
+            periodSeconds: 20
+            timeoutSeconds: 15
+            failureThreshold: 5
           volumeMounts:
+            - {name: pod, mountPath: /run/pod}
             - {name: data, mountPath: /var/lib/overlayd}
             - {name: run, mountPath: /run/overlayd}
             - {name: netns, mountPath: /run/netns, mountPropagation: Bidirectional}
@@ -120,6 +135,7 @@ spec:
             - {name: OVERLAYD_SUBNETS}
             # What becomes of NetworkPolicies: enforce, audit or off. Default: enforce, or audit after an upgrade from 0.3.0.
             - {name: OVERLAYD_POLICY}
+            - {name: OVERLAYD_POD_DIR, value: /run/pod}
             - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
           securityContext: {privileged: true}
@@ -129,11 +145,18 @@ spec:
           readinessProbe:
             httpGet: {host: 127.0.0.1, port: 9790}
             periodSeconds: 2
+          # An agent that is not ready still answers here.
+          livenessProbe:
+            httpGet: {host: 127.0.0.1, port: 9790, path: /live}
+            timeoutSeconds: 5
+            failureThreshold: 6
           volumeMounts:
+            - {name: pod, mountPath: /run/pod}
             - {name: run, mountPath: /run/overlayd}
             - {name: cni-conf, mountPath: /etc/cni/net.d}
             - {name: cni-bin, mountPath: /opt/cni/bin}
       volumes:
+        - {name: pod, emptyDir: {medium: Memory}}
         - {name: data, hostPath: {path: /var/lib/overlayd, type: DirectoryOrCreate}}
         - {name: run, hostPath: {path: /run/overlayd, type: DirectoryOrCreate}}
         - {name: netns, hostPath: {path: /run/netns, type: DirectoryOrCreate}}

@@ -222,9 +222,19 @@ func during(t *testing.T, change func(), traffic ...func() error) {
 	change()
 }
 
-const rolledOut = "kubectl -n overlayd rollout status daemonset overlayd --timeout 3m"
+// rolledOut also waits until each node has only one pod. `rollout status` ends while the last old one is still there.
+const rolledOut = `{ kubectl -n overlayd rollout status daemonset overlayd --timeout 3m
+	timeout 120 sh -c 'while kubectl -n overlayd get pods -o custom-columns=:spec.nodeName | sort | uniq -d | grep .; do sleep 0.5; done'
+	kubectl -n overlayd rollout status daemonset overlayd --timeout 3m; }`
 
 func (s *story) rollout(t *testing.T) {
+	s.withoutLoss(t, func() {
+		sh(t, "kubectl apply -f %s; kubectl -n overlayd rollout restart daemonset overlayd; %s", manifest, rolledOut)
+	})
+}
+
+// withoutLoss fails if a change loses a ping between pods, ends their connection or rebuilds the cluster.
+func (s *story) withoutLoss(t *testing.T, change func()) {
 	var traffic []func() error
 	for i, from := range s.web[:3] {
 		to := s.web[(i+1)%3]
@@ -260,7 +270,7 @@ func (s *story) rollout(t *testing.T) {
 	})
 	before := s.settled(t).ClusterId
 	during(t, func() {
-		sh(t, "kubectl apply -f %s; kubectl -n overlayd rollout restart daemonset overlayd; %s", manifest, rolledOut)
+		change()
 		if s.settled(t).ClusterId != before {
 			t.Error("the rollout has rebuilt the cluster")
 		}
@@ -306,12 +316,7 @@ func (s *story) encryption(t *testing.T) {
 	clear := s.onWire(t, func(frame []byte) bool { return bytes.Contains(frame, []byte(secret)) })
 	ping := fmt.Sprintf("for a in %v %v; do %s ping -c3 -i0.1 -W5 -p %x $a; done", s.web[1].ips[0], s.web[1].ips[1], s.web[0].enter(), secret)
 	sh(t, "%s", ping)
-	sh(t, "kubectl -n overlayd set env daemonset/overlayd -c agent OVERLAYD_ENCRYPT=true; kubectl apply -f %s; %s", manifest, rolledOut)
-	for _, n := range s.nodes {
-		awaitOutput(t, n.ctl()+"network inspect pods -o json", `"encrypted": ?true`)
-	}
-	s.settled(t)
-	talk(t, s.web...)
+	s.encrypt(t)
 	before := clear.Swap(0)
 	if sh(t, "%s", ping); before == 0 || clear.Load() > 0 {
 		t.Errorf("the underlay had %d packets in clear text without encryption, and %d with it", before, clear.Load())

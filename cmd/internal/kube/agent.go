@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
-	"net/http"
 	"os"
 	"sync/atomic"
 	"time"
@@ -17,17 +15,15 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
 
-	"github.com/overlayd/overlayd/cmd/internal/cni/pods"
 	"github.com/overlayd/overlayd/cmd/internal/netpolicy"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1/overlaydv1connect"
+	"github.com/overlayd/overlayd/internal/handover"
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
 const (
 	daemonSocket = "/run/overlayd/overlayd.sock"
-	probeAddress = "127.0.0.1:9790" // as in the manifest
 	stepTime     = 30 * time.Second // limits one step of a loop
 	// A loop that keeps failing pauses for a tenth of that time, up to longestPause.
 	longestPause = 10 * time.Second
@@ -53,40 +49,98 @@ func Run(ctx context.Context, log *slog.Logger) error {
 	defer daemon.Close()
 	log.Info("starting", "node", node, "version", api.BuildVersion().Version)
 
-	g, ctx := errgroup.WithContext(ctx)
-	start := func(name string, every time.Duration, step func(context.Context) error) {
-		g.Go(func() error { repeat(ctx, every, step, func(err error) { p.set(name, err) }); return nil })
+	a := &agent{kube: c, daemon: daemon, problems: p, log: log}
+	a.variables, a.invalid = readVariables(os.Getenv)
+	if a.invalid != nil { // the pod does not become ready, so a rollout stops at this node
+		p.set("settings", &problem{reason: "InvalidSetting", text: a.invalid.Error()})
 	}
+	podDir := os.Getenv(handover.PodVariable)
+	phase, err := handover.CreatePhaseFile(podDir, handover.Agent)
+	if err != nil {
+		return err
+	}
+	defer phase.Close()
+
+	g, ctx := errgroup.WithContext(ctx)
 	for _, w := range []watched{c.nodes, c.secrets, c.policies} {
 		g.Go(func() error { w.RunWithContext(ctx); return nil })
 	}
-	var ready atomic.Bool
-	g.Go(func() error { return serveProbe(ctx, ready.Load) })
+	g.Go(func() error {
+		return a.keep(ctx, "events", time.Second, func(ctx context.Context) error { return p.post(ctx, c) })
+	})
+	if podDir == "" { // the manifest of 0.4.0 or older, which has one pod at a time
+		g.Go(func() error { return serveProbe(ctx, a.ready.Load) })
+		g.Go(func() error { return a.run(ctx) })
+		return g.Wait()
+	}
+	t := &turn{dir: podDir, phase: phase, agent: a}
+	g.Go(func() error { return t.serveProbe(ctx) })
+	g.Go(func() error { return t.run(ctx) })
+	return g.Wait()
+}
+
+// agent has the parts that change the node or the cluster. Only one pod of a node runs them at a time.
+type agent struct {
+	kube      *client
+	daemon    *api.Client
+	problems  *problems
+	log       *slog.Logger
+	variables variables
+	invalid   error // of the variables
+	ready     atomic.Bool
+}
+
+// prepared reports whether run has all that it needs.
+func (a *agent) prepared() bool {
+	return a.invalid == nil && a.kube.nodes.HasSynced() && a.kube.secrets.HasSynced()
+}
+
+// keep repeats a step until ctx is done, and reports its failures meanwhile. It returns nil.
+func (a *agent) keep(ctx context.Context, name string, every time.Duration, step func(context.Context) error) error {
+	repeat(ctx, every, step, func(err error) { a.problems.set(name, err) })
+	a.problems.set(name, nil)
+	return nil
+}
+
+// run runs the parts until ctx is done. Each call starts them afresh, because another pod may have changed the node.
+func (a *agent) run(ctx context.Context) error {
+	defer a.ready.Store(false)
+	c, daemon, p, log, v := a.kube, a.daemon, a.problems, a.log, a.variables
+	g, ctx := errgroup.WithContext(ctx)
+	start := func(name string, every time.Duration, step func(context.Context) error) {
+		g.Go(func() error { return a.keep(ctx, name, every, step) })
+	}
 	network := &podNetwork{kube: c, daemon: daemon, log: log}
 	policies := &enforcer{kube: c, daemon: daemon, problems: p, file: netpolicy.PodFile(daemonSocket), gate: network.setGate}
 	g.Go(func() error { return serveDaemon(ctx, &workloads{kube: c}, p, policies) })
-	start("events", time.Second, func(ctx context.Context) error { return p.post(ctx, c) })
-	v, err := readVariables(os.Getenv)
-	if err != nil { // the pod does not become ready, so a rollout stops at this node
-		p.set("settings", &problem{reason: "InvalidSetting", text: err.Error()})
-	} else if cache.WaitForCacheSync(ctx.Done(), c.nodes.HasSynced, c.secrets.HasSynced) {
-		v.policy = choosePolicyMode(v.policy, node, c.cachedNodes())
-		log.Info("network policy", "mode", v.policy)
-		g.Go(func() error { policies.run(ctx, v.policy); return nil })
-		j := &joiner{kube: c, daemon: daemon, variables: v, log: log}
-		start("node", time.Second, func(ctx context.Context) error {
-			err := reconcileNode(ctx, j, network)
-			known, _ := errors.AsType[*problem](err)
-			// The remedy for a podCIDR outside the subnet is a rollout, which an unready pod would block.
-			ready.Store((err == nil || known != nil && (known.reason == outsideSubnet || known.reason == strayPods)) && caughtUp(ctx, daemon))
-			return err
-		})
-		start("hints", time.Second, func(ctx context.Context) error { return sendHints(ctx, c, daemon) })
-		start("leader", time.Second, (&leader{kube: c, daemon: daemon, variables: v, log: log}).reconcile)
-		start("doctor", 10*time.Second, (&doctor{kube: c, daemon: daemon, problems: p}).reconcile)
-		start("policies", 3*time.Second, (&policyCheck{kube: c, mode: v.policy}).reconcile)
+	prepared := cache.WaitForCacheSync(ctx.Done(), a.prepared)
+	if !prepared {
+		return g.Wait()
 	}
+	v.policy = choosePolicyMode(v.policy, c.node, c.cachedNodes())
+	log.Info("network policy", "mode", v.policy)
+	g.Go(func() error { policies.run(ctx, v.policy); return nil })
+	j := &joiner{kube: c, daemon: daemon, variables: v, log: log}
+	start("node", time.Second, func(ctx context.Context) error {
+		err := reconcileNode(ctx, j, network)
+		a.ready.Store(leavesReady(err) && caughtUp(ctx, daemon))
+		return err
+	})
+	start("hints", time.Second, func(ctx context.Context) error { return sendHints(ctx, c, daemon) })
+	start("leader", time.Second, (&leader{kube: c, daemon: daemon, variables: v, log: log}).reconcile)
+	start("doctor", 10*time.Second, (&doctor{kube: c, daemon: daemon, problems: p}).reconcile)
+	start("policies", 3*time.Second, (&policyCheck{kube: c, mode: v.policy}).reconcile)
 	return g.Wait()
+}
+
+// leavesReady reports whether the pod is ready after reconcileNode. The fix for a podCIDR outside the subnet is a rollout, which an
+// unready pod would block.
+func leavesReady(err error) bool {
+	known, isKnown := errors.AsType[*problem](err)
+	if !isKnown {
+		return err == nil
+	}
+	return known.reason == outsideSubnet || known.reason == strayPods
 }
 
 // repeat runs a step at intervals. They grow if the step is always slow, as in a large cluster.
@@ -125,43 +179,4 @@ func reconcileNode(ctx context.Context, j *joiner, network *podNetwork) error {
 func caughtUp(ctx context.Context, daemon *api.Client) bool {
 	view, err := daemon.GetLocalView(ctx, &overlaydv1.GetLocalViewRequest{})
 	return err == nil && (view.Raft == nil || view.Raft.Leader != "")
-}
-
-func serveProbe(ctx context.Context, ready func() bool) error {
-	l, err := net.Listen("tcp", probeAddress)
-	if err != nil {
-		return fmt.Errorf("serve the readiness probe: %w: stop the program that has this port", err)
-	}
-	return serve(ctx, l, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		if !ready() {
-			w.WriteHeader(http.StatusServiceUnavailable)
-		}
-	}))
-}
-
-func serveDaemon(ctx context.Context, w *workloads, p *problems, e *enforcer) error {
-	socket := pods.Socket(daemonSocket)
-	_ = os.Remove(socket) // of an agent that was killed
-	l, err := net.Listen("unix", socket)
-	if err == nil {
-		err = os.Chmod(socket, 0o600)
-	}
-	if err != nil {
-		return fmt.Errorf("open the socket for the daemon: %w", err)
-	}
-	_, handler := overlaydv1connect.NewOrchestratorServiceHandler(struct {
-		*workloads
-		*problems
-		*enforcer
-	}{w, p, e})
-	return serve(ctx, l, handler)
-}
-
-func serve(ctx context.Context, l net.Listener, h http.Handler) error {
-	srv := &http.Server{Handler: h, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute}
-	defer context.AfterFunc(ctx, func() { srv.Close() })()
-	if err := srv.Serve(l); ctx.Err() == nil {
-		return err
-	}
-	return nil
 }

@@ -1,7 +1,9 @@
 // Package kube is the agent that makes overlayd the pod network of Kubernetes. It watches the API and drives the daemon by its
 // local API. Raft holds nothing that cannot be rebuilt from Kubernetes: see docs/adr/0035-kubernetes-has-the-last-word.md.
 //
-//	agent.go      starts the parts, and serves the readiness probe
+//	agent.go      starts the parts
+//	turn.go       which of two pods on a node runs them
+//	serve.go      the readiness probe, and the socket for the daemon
 //	settings.go   the environment, and the settings that it leaves as they are
 //	client.go     the Kubernetes API, and the watched objects
 //	nodes.go      the annotations and the condition of a Node

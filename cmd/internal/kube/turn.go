@@ -1,0 +1,201 @@
+package kube
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/handover"
+	"github.com/overlayd/overlayd/internal/loop"
+)
+
+const (
+	agentLock = "/run/overlayd/agent.lock"
+	turnEvery = 200 * time.Millisecond
+	// recoveryTime is how long a pod keeps its readiness after it has got the node back.
+	recoveryTime = 30 * time.Second
+)
+
+// turn decides which of two pods on a node runs the agent. It is the one whose daemon runs: see package handover.
+type turn struct {
+	dir   string // see handover.PodVariable
+	phase *handover.PhaseFile
+	agent *agent
+
+	hasPort  atomic.Bool // of the probe, so no older agent runs
+	answer   atomic.Bool // to the probe
+	stoodBy  time.Time   // when another pod last had the node
+	mayEnd   bool        // the result of mayEndFormer
+	lastLook time.Time   // its time
+}
+
+// isActive reports whether an agent should run. Without a daemon the oldest agent does, so that it reports the failure.
+func isActive(daemon handover.Phase, oldest bool) bool {
+	switch daemon {
+	case handover.Trial, handover.Serving:
+		return true
+	case handover.Standby:
+		return false
+	}
+	return oldest
+}
+
+// run runs the agent whenever it is this pod's turn.
+func (t *turn) run(ctx context.Context) error {
+	for {
+		lock, err := t.await(ctx)
+		if lock == nil {
+			return err
+		}
+		err = errors.Join(t.work(ctx), lock.Close())
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// await returns the lock that keeps two agents from writing the same files, or nil if ctx is done first.
+func (t *turn) await(ctx context.Context) (*os.File, error) {
+	lock, err := os.OpenFile(agentLock, os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	for ctx.Err() == nil {
+		active := t.update(ctx)
+		if active {
+			busy := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+			if busy == nil {
+				return lock, nil
+			}
+		}
+		loop.Sleep(ctx, turnEvery)
+	}
+	return nil, lock.Close()
+}
+
+// work runs the agent until the turn ends.
+func (t *turn) work(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	done := make(chan error)
+	go func() { done <- t.agent.run(ctx) }()
+	for {
+		select {
+		case err := <-done:
+			return err
+		case <-time.After(turnEvery):
+		}
+		active := t.update(ctx)
+		if !active {
+			t.agent.log.Info("leaving the node to the other overlayd pod")
+			cancel()
+			return <-done
+		}
+	}
+}
+
+// update publishes the agent's phase and the answer to the probe. It reports whether the agent should run.
+func (t *turn) update(ctx context.Context) bool {
+	ready := t.agent.ready.Load()
+	daemon := handover.ReadPhase(t.dir, handover.Daemon)
+	if daemon == handover.Standby {
+		t.stoodBy = time.Now()
+	}
+	// Kubernetes deletes a former pod as soon as it is not ready, and it could then not take the node back.
+	if ready || time.Since(t.stoodBy) > recoveryTime {
+		t.answer.Store(ready)
+	}
+	phase := handover.Prepared
+	switch {
+	case !t.agent.prepared():
+		phase = handover.Waiting
+	case ready:
+		phase = handover.Ready
+	case daemon == handover.Blocked:
+		t.lookAtCluster(ctx)
+		if t.mayEnd {
+			phase = handover.Ready
+		}
+	}
+	if daemon != handover.Blocked {
+		t.agent.problems.set("upgrade", nil)
+	}
+	t.agent.problems.set("phase", t.phase.Set(phase))
+	return isActive(daemon, t.hasPort.Load())
+}
+
+// lookAtCluster decides whether Kubernetes may end a pod of a release without handover. The new daemon cannot be tried before that. So
+// the rollout stops if an earlier node has not come back.
+func (t *turn) lookAtCluster(ctx context.Context) {
+	if time.Since(t.lastLook) < time.Second {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	res, err := t.agent.daemon.ListNodes(ctx, &overlaydv1.ListNodesRequest{})
+	err = errors.Join(daemonProblem("list the nodes", err), mayEndFormer(res.GetNodes(), t.agent.kube.cachedNodes()))
+	t.agent.problems.set("upgrade", err)
+	t.mayEnd, t.lastLook = err == nil && caughtUp(ctx, t.agent.daemon), time.Now()
+}
+
+// mayEndFormer fails if overlayd is down on a node whose kubelet runs.
+func mayEndFormer(members []*overlaydv1.Node, nodes []*corev1.Node) error {
+	annotated := byMember(nodes)
+	for _, m := range members {
+		n := annotated[m.Id]
+		down := m.Status == api.NodeDown || m.ManagerStatus == api.ManagerUnreachable
+		if down && n != nil && silentFor(n, time.Now()) == 0 {
+			return &problem{"UpgradeWaits", "the new overlayd pod waits, because overlayd does not answer on the node " + n.Name,
+				"see the logs of that node's overlayd pod"}
+		}
+	}
+	return nil
+}
+
+// serveProbe waits for the port. The pods of a node share it, so the oldest answers for both, and Started tells them apart.
+func (t *turn) serveProbe(ctx context.Context) error {
+	excused := time.Now() // when a former pod last had a reason to hold the port
+	for ctx.Err() == nil {
+		l, err := net.Listen("tcp", probeAddress)
+		if err == nil {
+			t.agent.problems.set("probe", nil)
+			t.hasPort.Store(true)
+			return serve(ctx, l, probeHandler(t.answer.Load))
+		}
+		if handover.ReadPhase(t.dir, handover.Daemon) != handover.Serving {
+			excused = time.Now()
+		}
+		if time.Since(excused) > time.Minute {
+			t.agent.problems.set("probe", fmt.Errorf("cannot serve the readiness probe: %w: stop the program that has this port", err))
+		}
+		loop.Sleep(ctx, turnEvery)
+	}
+	return nil
+}
+
+// Started is the startup probe of a pod. It fails while Kubernetes has to keep the node's former pod.
+func Started() error {
+	dir := os.Getenv(handover.PodVariable)
+	return started(handover.ReadPhase(dir, handover.Daemon), handover.ReadPhase(dir, handover.Agent))
+}
+
+func started(daemon, agent handover.Phase) error {
+	switch {
+	case daemon == handover.Serving, daemon == handover.Standby:
+		return nil
+	case daemon == handover.Blocked && agent == handover.Ready:
+		return nil
+	case daemon == handover.Blocked, daemon == handover.Trial:
+		return errors.New("the agent is not ready yet: see the log of the container agent if this lasts")
+	}
+	return errors.New("the daemon has not taken over the node yet: see the logs of both containers if this lasts")
+}
