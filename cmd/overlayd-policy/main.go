@@ -29,8 +29,14 @@ const (
 
 func main() {
 	nothing := func(*skel.CmdArgs) error { return nil }
-	skel.PluginMainFuncs(skel.CNIFuncs{Add: func(a *skel.CmdArgs) error { return add(a, agentSocket, addTime, os.Stdout) }, Check: nothing, Del: nothing, GC: nothing, Status: nothing},
-		version.VersionsStartingFrom("0.3.0"), "CNI overlayd-policy plugin")
+	commands := skel.CNIFuncs{
+		Add:    func(a *skel.CmdArgs) error { return add(a, agentSocket, addTime, os.Stdout) },
+		Status: func(a *skel.CmdArgs) error { return status(a, agentSocket, time.Now()) },
+		GC:     func(a *skel.CmdArgs) error { return collect(a, leaseDir) },
+		Check:  nothing,
+		Del:    nothing,
+	}
+	skel.PluginMainFuncs(commands, version.VersionsStartingFrom("0.3.0"), "CNI overlayd-policy plugin")
 }
 
 // request is overlayd.v1.AdmitPodRequest.

@@ -36,10 +36,7 @@ func installPlugins(from, to string) error {
 			}
 		}
 	}
-	if err != nil {
-		return &problem{"NoPlugins", "cannot install the CNI plugins: " + err.Error(), "let the volume cni-bin of the DaemonSet name the runtime's plugin folder, which must be writable"}
-	}
-	return nil
+	return err
 }
 
 // copyProgram replaces a file that may be running.
@@ -55,6 +52,10 @@ func copyProgram(from, to string) error {
 }
 
 func removePlugins(dir string) error {
+	own, _ := os.Lstat(filepath.Join(dir, ownPlugins))
+	if own == nil { // the folder may be missing or read-only
+		return nil
+	}
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
 		if to, _ := os.Readlink(filepath.Join(dir, e.Name())); filepath.Dir(to) == ownPlugins {

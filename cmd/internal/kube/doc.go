@@ -15,6 +15,7 @@
 //	leases.go     restarts pods that have addresses of a former podCIDR
 //	bandwidth.go  the kernel's part of the plugin bandwidth
 //	cni.go        the plugins, and the configuration of other pod networks
+//	runtime.go    the folders of the container runtime
 //	forward.go    asks package forward to accept the pods
 //	problems.go   log lines and Events
 //	doctor.go     doctor's findings as Events
@@ -23,6 +24,7 @@
 //	policymode.go whether they are enforced, and the problems if not
 //	workloads.go  answers the daemon's questions about pods and Services
 //	uninstall.go  cleans a node
+//	hostports.go  its part for the plugin portmap
 //
 // Goroutines: one for each watch, loop and server that Run starts. Only overlayd-kube may import the package.
 package kube

@@ -41,7 +41,8 @@ type podNetwork struct {
 	log    *slog.Logger
 
 	host     cniconf.Routed
-	prepared bool // the plugins are installed, and the subnets closed
+	runtime  nodeRuntime
+	prepared bool // the subnets are closed
 	shapes   bool // the kernel has what the plugin bandwidth needs
 	forward  podForwarding
 
@@ -64,6 +65,11 @@ func (p *podNetwork) reconcile(ctx context.Context, self *corev1.Node) error {
 		err = &problem{outsideSubnet, fmt.Sprintf("the podCIDR %v is not a block of at least 16 addresses in the pod network %s", blocks[i], strings.Join(p.host.Network.Subnets, ",")),
 			"set OVERLAYD_SUBNETS in the DaemonSet to the --cluster-cidr of kube-controller-manager"}
 	}
+	p.runtime.refresh(ctx, p.log)
+	ownsNode, wrongFolder := p.runtime.checkConfig(confDir)
+	if !ownsNode {
+		return wrongFolder
+	}
 	other := otherNetwork(confDir, installed)
 	if !installed && other == nil {
 		other = otherRoutes(subnets)
@@ -78,7 +84,7 @@ func (p *podNetwork) reconcile(ctx context.Context, self *corev1.Node) error {
 		return err
 	}
 	if !p.prepared {
-		if err := cmp.Or(installPlugins(imagePlugins, pluginDir), closeSubnets(subnets)); err != nil {
+		if err := closeSubnets(subnets); err != nil {
 			return err
 		}
 		lacking := probeShaping()
@@ -87,8 +93,14 @@ func (p *podNetwork) reconcile(ctx context.Context, self *corev1.Node) error {
 		}
 	}
 	opened := p.forward.reconcile(ctx, subnets, p.log)
-	if err := p.configure(); err != nil { // last, because it makes the node Ready
+	p.runtime.install()
+	plugins, err := p.configure(ctx) // last, because it makes the node Ready
+	if err != nil {
 		return err
+	}
+	unusable := cmp.Or(wrongFolder, p.runtime.checkPlugins(plugins))
+	if unusable != nil {
+		return errors.Join(unusable, p.kube.setNetwork(ctx, self, reasonNoCNI))
 	}
 	if condition(self, corev1.NodeNetworkUnavailable).Reason != reasonUnreachable {
 		err = p.kube.setNetwork(ctx, self, reasonReady)
@@ -141,17 +153,17 @@ func (p *podNetwork) take(ctx context.Context, node membership.Node) error {
 	return daemonProblem("register the podCIDRs", err)
 }
 
-// configure writes the conflist. It keeps what others have added, such as the plugin of a service mesh.
-func (p *podNetwork) configure() error {
+// configure writes the conflist, and returns its plugins. It keeps what others have added, such as the plugin of a service mesh.
+func (p *podNetwork) configure(ctx context.Context) ([]string, error) {
 	p.writing.Lock()
 	defer p.writing.Unlock()
 	list, err := cniconf.Read(conflist())
 	if err != nil {
-		return err
+		return nil, err
 	}
 	fresh := list.PTP() == nil
 	if fresh && p.gate == nil {
-		return errWaiting // the first pods must not miss their policies
+		return nil, errWaiting // the first pods must not miss their policies
 	}
 	list.Name(networkName)
 	versions := []string{cniVersion}
@@ -168,9 +180,10 @@ func (p *podNetwork) configure() error {
 	if p.gate != nil {
 		list.SetPolicyGate(*p.gate)
 	}
+	list.OfferStatus(p.runtime.knowsStatus(ctx, list.Programs()))
 	err = list.Write()
 	p.configured = p.configured || err == nil
-	return err
+	return list.Programs(), err
 }
 
 // setGate makes new pods wait for their policies, or ends that. It does not wait for the next reconcile.

@@ -26,7 +26,12 @@ const (
 )
 
 // The reasons of the condition NetworkUnavailable. The leader sets reasonUnreachable, and only the leader clears it.
-const reasonReady, reasonNoBlock, reasonUnreachable = "OverlaydReady", "OverlaydNoBlock", "OverlaydUnreachable"
+const (
+	reasonReady       = "OverlaydReady"
+	reasonNoBlock     = "OverlaydNoBlock"
+	reasonNoCNI       = "OverlaydNoCNI"
+	reasonUnreachable = "OverlaydUnreachable"
+)
 
 func (c *client) cachedNodes() (all []*corev1.Node) {
 	for _, o := range c.nodes.List() {
@@ -151,6 +156,7 @@ func (c *client) setNetwork(ctx context.Context, n *corev1.Node, reason string) 
 		Type: corev1.NodeNetworkUnavailable, Status: corev1.ConditionTrue, Reason: reason, LastHeartbeatTime: metav1.Now(), LastTransitionTime: metav1.Now(),
 		Message: map[string]string{
 			reasonReady: "overlayd routes the podCIDRs of this node", reasonNoBlock: "overlayd cannot use the podCIDRs of this node: see its Events",
+			reasonNoCNI:       "the container runtime does not find overlayd's CNI plugins or configuration: see the Events of this node",
 			reasonUnreachable: "other nodes do not reach overlayd on this node: see its Events",
 		}[reason],
 	}

@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 
+	"github.com/overlayd/overlayd/cmd/internal/cni/cniconf"
 	"github.com/overlayd/overlayd/cmd/internal/netpolicy"
 	"github.com/overlayd/overlayd/internal/netfilter/forward"
 )
@@ -23,6 +24,11 @@ func Uninstall(ctx context.Context, log *slog.Logger) error {
 		return errors.New("not running in a pod: apply docs/deploy/kubernetes-uninstall.yaml, or run `overlayctl uninstall` on a host")
 	}
 	devices := shapers()
+	var portmap map[string]any
+	list, err := cniconf.Read(conflist())
+	if err == nil { // otherwise the plugin's defaults apply
+		portmap = list.Portmap()
+	}
 	if out, err := exec.CommandContext(ctx, "overlayctl", "uninstall").CombinedOutput(); err != nil {
 		return fmt.Errorf("%w: %s; in Kubernetes, run `kubectl delete -f kubernetes.yaml` first", err, bytes.TrimSpace(out))
 	}
@@ -30,7 +36,13 @@ func Uninstall(ctx context.Context, log *slog.Logger) error {
 	for _, e := range entries { // the folder is a mount
 		err = errors.Join(err, os.RemoveAll(filepath.Join(dataDir, e.Name())))
 	}
-	if err := errors.Join(err, os.RemoveAll(netpolicy.PodFile(daemonSocket)), removePlugins(pluginDir), forward.Remove(ctx, nodeRoot), closeSubnets(nil), removeShapers(devices)); err != nil {
+	var runtime nodeRuntime
+	runtime.refresh(ctx, log)
+	for _, dir := range append(runtime.pluginFolders(), pluginDir) {
+		err = errors.Join(err, removePlugins(dir))
+	}
+	err = errors.Join(err, removeHostPorts(ctx, portmap), os.RemoveAll(agentLock))
+	if err := errors.Join(err, os.RemoveAll(netpolicy.PodFile(daemonSocket)), forward.Remove(ctx, nodeRoot), closeSubnets(nil), removeShapers(devices)); err != nil {
 		return err
 	}
 	log.Info("removed overlayd from this node")
