@@ -19,7 +19,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: overlayd}
 rules:
-  # Addresses and podCIDRs; four annotations and the condition NetworkUnavailable.
+  # Addresses and podCIDRs; annotations and the condition NetworkUnavailable.
   - {apiGroups: [""], resources: [nodes], verbs: [list, watch]}
   - {apiGroups: [""], resources: [nodes/status], verbs: [patch]}
   # Names for explain, capture and the live page.
@@ -128,13 +128,15 @@ spec:
           imagePullPolicy: IfNotPresent
           command: [overlayd-kube]
           env:
-            # These three have no value here, so that `kubectl apply` keeps what `kubectl set env` has set.
+            # These four have no value here, so that `kubectl apply` keeps what `kubectl set env` has set.
             # value: "true" encrypts all traffic between the pods of different nodes. Only "false" turns that off again.
             - {name: OVERLAYD_ENCRYPT}
             # The --cluster-cidr of kube-controller-manager. Default: kubeadm's value, or else the /16 and /56 around a podCIDR.
             - {name: OVERLAYD_SUBNETS}
             # What becomes of NetworkPolicies: enforce, audit or off. Default: enforce, or audit after an upgrade from 0.3.0.
             - {name: OVERLAYD_POLICY}
+            # The interfaces or prefixes for the traffic between nodes, such as eth1. Default: the interface of the Node's InternalIP.
+            - {name: OVERLAYD_INTERFACE}
             - {name: OVERLAYD_POD_DIR, value: /run/pod}
             - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
@@ -160,6 +162,6 @@ spec:
         - {name: data, hostPath: {path: /var/lib/overlayd, type: DirectoryOrCreate}}
         - {name: run, hostPath: {path: /run/overlayd, type: DirectoryOrCreate}}
         - {name: netns, hostPath: {path: /run/netns, type: DirectoryOrCreate}}
-        # The folders of the container runtime. Debian's containerd has its plugins in /usr/lib/cni.
+        # The folders of the container runtime. If containerd has another plugin folder, the agent uses that.
         - {name: cni-conf, hostPath: {path: /etc/cni/net.d, type: DirectoryOrCreate}}
         - {name: cni-bin, hostPath: {path: /opt/cni/bin, type: DirectoryOrCreate}}

@@ -27,6 +27,9 @@ import (
 
 const podSubnets = "10.244.0.0/16,fd00:244::/56"
 
+// unusualNode has its CNI plugins outside the manifest's volume, as with Debian's containerd.
+const unusualNode = 99
+
 // cluster is a dual-stack Kubernetes without a pod network. kubectl reaches it.
 type cluster struct {
 	t         testing.TB // owns its processes
@@ -141,11 +144,15 @@ func (c *cluster) bootAt(t testing.TB, number, host, block int) *node {
 	if block >= 0 {
 		n.assign(t, fmt.Sprintf("10.244.%d.0/24", block), netip.MustParsePrefix(fmt.Sprintf("fd00:244:0:%x::/64", block)).String())
 	}
+	pluginFolder := "/opt/cni/bin"
+	if number == unusualNode {
+		pluginFolder = "/opt/plugins"
+	}
 	// kube-proxy would set the size of the conntrack table for the whole machine.
-	_, err := fmt.Fprintf(n.Commands, `containerd -c containerd.toml
+	_, err := fmt.Fprintf(n.Commands, `sed 's|/opt/cni/bin|%[6]s|' containerd.toml >/run/containerd.toml; containerd -c /run/containerd.toml
 		for image in $%[1]s/*.tar; do until [ -e /var/lib/imported -a -e /run/containerd/containerd.sock ] || ctr -n k8s.io images import $image; do sleep 0.2; done; done; touch /var/lib/imported; kubelet --config kubelet.yaml --kubeconfig admin.conf --node-ip 192.0.2.%[2]d,2001:db8::%[2]d
 		until kubectl get node %[5]s -o wide | grep -w 192.0.2.%[2]d; do sleep 1; done; kube-proxy --kubeconfig admin.conf --proxy-mode %[3]s --cluster-cidr %[4]s --conntrack-max-per-core 0 --oom-score-adj 0
-`, imagesVariable, host, c.modes[number%len(c.modes)], podSubnets, n.name)
+`, imagesVariable, host, c.modes[number%len(c.modes)], podSubnets, n.name, pluginFolder)
 	linktest.Must(t, err)
 	return n
 }

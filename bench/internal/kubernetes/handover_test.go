@@ -14,13 +14,13 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// failClosed makes the API server ask a webhook in the pod web1 about each new overlayd pod. It reaches the webhook through n1.
+// failClosed makes the API server ask a webhook in the second web pod about each new overlayd pod, by way of the first node.
 func (s *story) failClosed(t *testing.T) {
 	hook := s.web[1]
-	sh(t, `cd %s; ip route add 10.96.0.0/16 via 192.0.2.1
+	sh(t, `cd %s; ip route add 10.96.0.0/16 via %v
 		openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout hook.key -out hook.crt -subj /CN=hook \
 			-addext subjectAltName=DNS:hook.default.svc
-		kubectl expose pod %s --name hook --port 443`, s.dir, hook.name)
+		kubectl expose pod %s --name hook --port 443`, s.dir, s.sorted()[0].address(0), hook.name)
 	certificate, err := tls.LoadX509KeyPair(s.dir+"/hook.crt", s.dir+"/hook.key")
 	linktest.Must(t, err)
 	var listener net.Listener

@@ -73,8 +73,8 @@ func (g *grid) watch(t *testing.T, denied func(flow) bool, change func()) {
 
 func (g *grid) withoutAgent(t *testing.T) {
 	n := g.nodes[2]
-	n.sh(t, "mv /run/overlayd/orchestrator.sock{,.away}")
-	defer n.sh(t, "mv /run/overlayd/orchestrator.sock{.away,}")
+	n.sh(t, "mount --bind /dev/null /run/overlayd/orchestrator.sock") // the agent would replace a socket that is moved away
+	defer n.sh(t, "umount /run/overlayd/orchestrator.sock")
 	m := g.createPod(t, "z", "free", policy.Labels{}, n)
 	g.join(t, m)
 	g.leave(t, m)

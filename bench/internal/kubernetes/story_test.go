@@ -57,6 +57,7 @@ func TestKubernetesChurn(t *testing.T) {
 	runChurn(s.cluster, steps)
 	s.step("majority lost", s.majorityLost)
 	s.step("encryption", s.encryption)
+	s.step("encrypted rollout", func(t *testing.T) { s.failClosed(t); s.rollout(t) })
 	s.step("uninstall", s.uninstall)
 }
 
@@ -236,8 +237,9 @@ func (s *story) rollout(t *testing.T) {
 // withoutLoss fails if a change loses a ping between pods, ends their connection or rebuilds the cluster.
 func (s *story) withoutLoss(t *testing.T, change func()) {
 	var traffic []func() error
-	for i, from := range s.web[:3] {
-		to := s.web[(i+1)%3]
+	pods := s.web[:len(s.nodes)]
+	for i, from := range pods {
+		to := pods[(i+1)%len(pods)]
 		for family, address := range to.ips {
 			size := []int{56, 4000}[(i+family)%2] // fragments pass the daemon while it runs
 			traffic = append(traffic, func() error {
@@ -303,7 +305,7 @@ func (s *story) majorityLost(t *testing.T) {
 	before := s.settled(t).ClusterId
 	s.web = s.pods(t, "survivor", "", s.sorted()[0])
 	remove(t, s.sorted()[1:]...)
-	fresh := s.boot(t, 99, 99)
+	fresh := s.boot(t, unusualNode, 99)
 	if s.settled(t).ClusterId == before {
 		t.Error("the cluster is the same")
 	}
@@ -324,11 +326,15 @@ func (s *story) encryption(t *testing.T) {
 }
 
 func (s *story) uninstall(t *testing.T) {
-	n := s.nodes[99]
+	n := s.nodes[unusualNode]
 	n.sh(t, "iptables -P FORWARD DROP")
 	talk(t, s.web...)
-	sh(t, `kubectl delete pods --all; kubectl delete -f %s; kubectl apply -f %s/docs/deploy/kubernetes-uninstall.yaml
+	mapped := s.pods(t, "mapped", "ports: [{containerPort: 80, hostPort: 8080}, {containerPort: 80, hostPort: 8080, protocol: UDP}]", n)[0]
+	reaches(t, s.outside, n.address(0), 8080, anySource)
+	sh(t, `kubectl delete pods -l 'app!=mapped'; kubectl delete -f %s; kubectl apply -f %s/docs/deploy/kubernetes-uninstall.yaml
 		kubectl -n kube-system rollout status daemonset overlayd-uninstall --timeout 2m`, manifest, repository)
-	awaitOutput(t, n.Prefix()+`sh -c 'find /var/lib/overlayd /opt/cni/bin /etc/cni/net.d /run/netns -mindepth 1
+	linktest.Must(t, has(n.sh(t, "{ iptables-save; ip6tables-save; ls /run/overlayd; } | grep -E 'CNI-DN-|leases' || true"), "^$"))
+	sh(t, "%s ip link del eth0 || true", mapped.enter()) // as the end of the pod would
+	awaitOutput(t, n.Prefix()+`sh -c 'find /var/lib/overlayd /opt/cni/bin /opt/plugins /etc/cni/net.d /run/netns -mindepth 1
 		{ ip link; nft list tables; iptables -S; ip route show table all; ip rule; } | grep -E "ov[rl]-|bwp|overlayd|10\.244|fd00:244|110999"'`, "^$")
 }

@@ -7,6 +7,7 @@
 //	settings.go   the environment, and the settings that it leaves as they are
 //	client.go     the Kubernetes API, and the watched objects
 //	nodes.go      the annotations and the condition of a Node
+//	address.go    the address at which other nodes reach it
 //	record.go     the Secret by which nodes find the cluster
 //	join.go       creates, joins and rebuilds the cluster
 //	leader.go     the duties of the agent on the Raft leader

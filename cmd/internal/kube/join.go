@@ -49,6 +49,10 @@ func (j *joiner) reconcile(ctx context.Context, self *corev1.Node) error {
 	if err := j.identify(ctx, self); err != nil {
 		return err
 	}
+	err := j.publishAddress(ctx, self)
+	if err != nil {
+		return err
+	}
 	if len(addresses(self)) == 0 {
 		return &problem{"NoNodeAddress", "the Node has no InternalIP, at which other nodes could reach it", "start the kubelet with --node-ip, or check the cloud controller manager"}
 	}
@@ -76,6 +80,27 @@ func (j *joiner) reconcile(ctx context.Context, self *corev1.Node) error {
 		return j.follow(ctx, self, r)
 	}
 	return cmp.Or(err, errWaiting)
+}
+
+// publishAddress annotates the Node with its address. It returns errWaiting until the cache has that.
+func (j *joiner) publishAddress(ctx context.Context, self *corev1.Node) (err error) {
+	var local []localAddress
+	if j.variables.interfaces != "" {
+		local, err = localAddresses()
+	}
+	if err != nil {
+		return fmt.Errorf("cannot list the node's interfaces: %w", err)
+	}
+	want, err := addressAnnotations(j.variables.interfaces, local, self, j.kube.cachedNodes())
+	if err != nil {
+		return err
+	}
+	err = j.kube.annotate(ctx, self, want)
+	address, decided := want[addressAnnotation]
+	if err == nil && decided && address != self.Annotations[addressAnnotation] {
+		return errWaiting
+	}
+	return err
 }
 
 func (j *joiner) isIn(r *record) bool { return j.status != nil && j.status.ClusterId == r.Cluster }

@@ -210,12 +210,16 @@ func otherRoutes(subnets []netip.Prefix) error {
 		if r.Type != unix.RTN_UNICAST || !slices.ContainsFunc(subnets, func(s netip.Prefix) bool { return s.Contains(to.Addr()) && to.Bits() >= s.Bits() }) {
 			continue
 		}
-		if l, err := netlink.LinkByIndex(r.LinkIndex); err == nil && !strings.HasPrefix(l.Attrs().Name, "veth") && !strings.HasPrefix(l.Attrs().Name, convert.RoutedDevice) {
+		if l, err := netlink.LinkByIndex(r.LinkIndex); err == nil && !isPodDevice(l.Attrs().Name) {
 			return &problem{"OtherRoutes", fmt.Sprintf("the node routes %v by %s, which overlaps with the pod network", to, l.Attrs().Name),
 				"if that is left over from another pod network, drain and reboot the node; otherwise set OVERLAYD_SUBNETS in the DaemonSet"}
 		}
 	}
 	return err
+}
+
+func isPodDevice(name string) bool {
+	return strings.HasPrefix(name, "veth") || strings.HasPrefix(name, convert.RoutedDevice)
 }
 
 // closeSubnets keeps packets for pods off the default route while the node moves to a rebuilt cluster. They would leave unencrypted.

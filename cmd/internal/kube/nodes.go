@@ -82,18 +82,6 @@ func memberName(node string) string {
 	return fmt.Sprintf("%.56s-%.3x", label, sha256.Sum256([]byte(node)))
 }
 
-// addresses returns the Node's primary address, or none. With both families the MTU of pods would change with the choice of the path.
-func addresses(n *corev1.Node) []string {
-	for _, kind := range []corev1.NodeAddressType{corev1.NodeInternalIP, corev1.NodeExternalIP} {
-		for _, a := range n.Status.Addresses {
-			if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type == kind {
-				return []string{ip.String()}
-			}
-		}
-	}
-	return nil
-}
-
 // podCIDRs returns IPv4 first.
 func podCIDRs(n *corev1.Node) ([]netip.Prefix, error) {
 	if len(n.Spec.PodCIDRs) == 0 {

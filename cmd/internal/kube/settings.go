@@ -26,6 +26,8 @@ type variables struct {
 	subnets string
 	encrypt *bool
 	policy  policyMode
+	// interfaces is interfaceVariable. Without it, a node uses its InternalIP.
+	interfaces string
 }
 
 func readVariables(getenv func(string) string) (v variables, err error) {
@@ -42,6 +44,10 @@ func readVariables(getenv func(string) string) (v variables, err error) {
 	}
 	if v.subnets, err = parseSubnets(getenv(subnets)); err != nil {
 		return v, fmt.Errorf("%s: %w: set it in the DaemonSet as in 10.244.0.0/16,fd00:244::/56", subnets, err)
+	}
+	v.interfaces, err = parseInterfaces(getenv(interfaceVariable))
+	if err != nil {
+		return v, fmt.Errorf("%s: %w: set it in the DaemonSet as in eth1,ens*,10.0.0.0/16", interfaceVariable, err)
 	}
 	return v, nil
 }
