@@ -145,7 +145,7 @@ spec:
             requests: {cpu: 10m, memory: 32Mi}
           terminationMessagePolicy: FallbackToLogsOnError
           readinessProbe:
-            httpGet: {host: 127.0.0.1, port: 9790}
+            httpGet: {host: 127.0.0.1, port: 9790, path: /ready}
             periodSeconds: 2
           # An agent that is not ready still answers here.
           livenessProbe:

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"os"
 	"sync/atomic"
 	"time"
@@ -163,13 +164,17 @@ func mayEndFormer(members []*overlaydv1.Node, nodes []*corev1.Node) error {
 
 // serveProbe waits for the port. The pods of a node share it, so the oldest answers for both, and Started tells them apart.
 func (t *turn) serveProbe(ctx context.Context) error {
+	// A pod of release 0.4.0 asks for "/". It cannot start beside this one, so it must not get this one's answer.
+	probes := http.NewServeMux()
+	probes.Handle("/ready", probeHandler(t.answer.Load))
+	probes.Handle("/live", probeHandler(func() bool { return true }))
 	excused := time.Now() // when a former pod last had a reason to hold the port
 	for ctx.Err() == nil {
 		l, err := net.Listen("tcp", probeAddress)
 		if err == nil {
 			t.agent.problems.set("probe", nil)
 			t.hasPort.Store(true)
-			return serve(ctx, l, probeHandler(t.answer.Load))
+			return serve(ctx, l, probes)
 		}
 		if handover.ReadPhase(t.dir, handover.Daemon) != handover.Serving {
 			excused = time.Now()
