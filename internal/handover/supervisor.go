@@ -23,8 +23,10 @@ type Limits struct {
 }
 
 // DefaultLimits fit into a pod's default grace period of 30 s.
-var DefaultLimits = Limits{
-	Start: 20 * time.Second, Trial: time.Minute, Watchdog: 20 * time.Second, Stop: 15 * time.Second, Linger: 10 * time.Second,
+func DefaultLimits() Limits {
+	return Limits{
+		Start: 20 * time.Second, Trial: time.Minute, Watchdog: 20 * time.Second, Stop: 15 * time.Second, Linger: 10 * time.Second,
+	}
 }
 
 // Config describes the daemon to run.
