@@ -233,7 +233,7 @@ func (m *Migration) connect(ctx context.Context, c *container, to *move) error {
 	if c.local {
 		settings := c.networks[to.from.Name]
 		settings.Aliases = slices.DeleteFunc(slices.Clone(settings.Aliases), func(name string) bool { return name == shortID(c.id) }) // Docker adds it
-		if err := m.Docker.Connect(ctx, to.to.Name, c.id, settings); err != nil {
+		if err := m.Docker.Connect(ctx, to.target(), c.id, settings); err != nil {
 			return fmt.Errorf("connect the container %s to %s: %w", c.name, to.to.Name, err)
 		}
 	} else {

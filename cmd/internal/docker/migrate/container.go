@@ -94,5 +94,15 @@ func (p *planner) warnOfNetworkMode(c *container, m *move) {
 }
 
 func connectCommand(c *container, m *move) string {
-	return "docker network connect " + m.to.Name + " " + c.name
+	return "docker network connect " + m.target() + " " + c.name
+}
+
+// target names the new network for `docker network connect`. Until an engine has a Swarm's network, it takes a name such as "db" for the
+// start of a local network's ID.
+func (m *move) target() string {
+	hexadecimal := strings.Trim(m.to.Name, "0123456789abcdef") == ""
+	if hexadecimal && m.to.ID != "" {
+		return m.to.ID
+	}
+	return m.to.Name
 }
