@@ -43,6 +43,11 @@ func TestKubernetes(t *testing.T) {
 	s.policy()
 	s.step("rollout", s.rollout)
 	s.step("narrow path", s.narrowPath)
+	s.step("encrypted rollout", func(t *testing.T) {
+		s.encrypt(t)
+		s.failClosed(t)
+		s.rollout(t)
+	})
 }
 
 // TestKubernetesChurn takes each kind of step once, or 100 steps with OVERLAYD_SOAK. Then it loses most nodes, turns encryption on
@@ -57,7 +62,6 @@ func TestKubernetesChurn(t *testing.T) {
 	runChurn(s.cluster, steps)
 	s.step("majority lost", s.majorityLost)
 	s.step("encryption", s.encryption)
-	s.step("encrypted rollout", func(t *testing.T) { s.failClosed(t); s.rollout(t) })
 	s.step("uninstall", s.uninstall)
 }
 
