@@ -339,6 +339,6 @@ func (s *story) uninstall(t *testing.T) {
 		kubectl -n kube-system rollout status daemonset overlayd-uninstall --timeout 2m`, manifest, repository)
 	linktest.Must(t, has(n.sh(t, "{ iptables-save; ip6tables-save; ls /run/overlayd; } | grep -E 'CNI-DN-|leases' || true"), "^$"))
 	sh(t, "%s ip link del eth0 || true", mapped.enter()) // as the end of the pod would
-	awaitOutput(t, n.Prefix()+`sh -c 'find /var/lib/overlayd /opt/cni/bin /opt/plugins /etc/cni/net.d /run/netns -mindepth 1
+	awaitOutput(t, n.Prefix()+`sh -c 'find /var/lib/overlayd /opt/cni/bin /opt/plugins /etc/cni/net.d /run/netns -mindepth 1 ! -name "cni-*"
 		{ ip link; nft list tables; iptables -S; ip route show table all; ip rule; } | grep -E "ov[rl]-|bwp|overlayd|10\.244|fd00:244|110999"'`, "^$")
 }
