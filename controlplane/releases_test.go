@@ -54,6 +54,15 @@ mesh/ 10.44.0.143 on shop
 mesh/task 10.44.0.1 on w
 shop 43 [10.43.0.0/24] [""] mtu 0 mss 0
 w worker AVAILABILITY_ACTIVE`, []string{"blue/ 10.42.0.213 on pool", "mesh/task 10.44.0.1 on w"}},
+	// The digest also covers a policy, a container's labels and policy, a Swarm's overlapping subnet and the options of the mesh.
+	"0c876eca": {"testdata/fourth", 5, 5, 15, 0xf78bbf67e2ec567b, `a manager AVAILABILITY_ACTIVE
+blue 42 [10.42.0.0/24] [""] mtu 0 mss 0
+blue/db 10.42.0.1 on w
+mesh 45 [10.44.0.0/24] [""] mtu 0 mss 0
+mesh/ 10.44.0.143 on shop
+mesh/task 10.44.0.1 on w
+shop 4096 [10.42.0.0/23] [""] mtu 0 mss 0
+w worker AVAILABILITY_ACTIVE`, []string{"blue/db 10.42.0.1 on w", "shop 4096 [10.42.0.0/23]"}},
 }
 
 // unpack creates a host from a data directory of a release. It keeps its address, which no other test uses.

@@ -5,10 +5,13 @@ package interop
 import (
 	"encoding/json"
 	"fmt"
+	"net"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/miekg/dns"
 
@@ -193,6 +196,64 @@ func (s script) third() {
 	s.shows(h1, install+" --block 10.42.7.0/24", "10.42.7.0/24 and fd00:42:0:7::/64")
 }
 
+// apply applies a policy file, and returns the standard output.
+func (m *member) apply(file string, flags ...string) string {
+	m.t.Helper()
+	out, errs, code := m.feed(file, append([]string{"policy", "apply", "-"}, flags...)...)
+	if code != 0 {
+		m.t.Fatalf("policy apply: %d, %s", code, errs)
+	}
+	return out
+}
+
+// shutOut waits until a client gets no answer from port 80 of a container.
+func shutOut(t *testing.T, client, server *container) {
+	t.Helper()
+	settled(t, "a policy to deny "+client.name, func() (denied bool, got string) {
+		on(t, client, func() error {
+			conn, err := net.DialTimeout("tcp", server.ip.String()+":80", 200*time.Millisecond)
+			if err == nil {
+				conn.Close()
+			}
+			denied, got = os.IsTimeout(err), fmt.Sprint(err)
+			return nil
+		})
+		return denied, got
+	})
+}
+
+// fourth runs the command lines that the fourth release added.
+func (s script) fourth() {
+	t, h1, h2 := s.t, s.h1, s.h2
+	h1.sh("network create blue --subnet 10.42.0.0/24")
+	db, api, guest := s.add(h2, "blue", "db", ""), s.add(h1, "blue", "api", "--label tier=api"), s.add(h1, "blue", "guest", "")
+	sees(t, guest, db.ip.String()+":80", guest.ip.String())
+	saved := t.TempDir() + "/h1.json"
+	h1.sh("doctor --save %s %s", saved, h2.address())
+	s.shows(h1, "doctor --from "+saved, "The path to "+h2.address()+" carries")
+
+	const file = "{network: blue, policies: [{name: db, select: db, ingress: [{from: [tier=api], ports: [80]}]}]}"
+	got := h1.apply(file, "--dry-run") + h1.apply(file)
+	if got != "Policy db of network blue would be created.\nPolicy db of network blue is created.\n" {
+		t.Errorf("policy apply prints %q", got)
+	}
+	shutOut(t, guest, db)
+	sees(t, api, db.ip.String()+":80", api.ip.String())
+	h1.prints(`\nrules +version 5\nCA `, "cluster", "status")
+	s.shows(h2, "policy ls blue", "NETWORK NAME SOURCE MODE SELECT SELECTED INGRESS EGRESS blue db file enforce db 1")
+	s.shows(h2, "policy list -o json", `"policies":`, `"name": "db"`)
+	h2.prints(`guest.*db`, "policy", "denials")
+	h2.prints(`policy_ingress`, "drops")
+	s.shows(h1, "explain api db tcp/80", " arrive")
+	h1.sh("endpoint update blue guest --label tier=api")
+	sees(t, guest, db.ip.String()+":80", guest.ip.String())
+	h1.sh("policy rm blue db")
+	h1.sh("node update n1 --underlay any")
+	h1.sh("events --since 1h -o json")
+	s.shows(h1, "cluster finish-upgrade", "The cluster is at version 5.")
+	s.clear("blue", false)
+}
+
 // resolver is the address of the DNS server on each network.
 const resolver = "169.254.53.53"
 
@@ -221,6 +282,7 @@ func TestCommandLinesOfReleases(t *testing.T) {
 		{firstRelease, buildFirst, "new", script.first},
 		{secondRelease, buildSecond, "untracked", script.second},
 		{thirdRelease, buildThird, "new,untracked", script.third},
+		{fourthRelease, buildFourth, "new,untracked", script.fourth},
 	} {
 		for _, client := range []string{"its overlayctl", "this overlayctl"} {
 			t.Run(x.commit+"/"+client, func(t *testing.T) {

@@ -37,10 +37,15 @@ func (m *member) goBack(r release) {
 // TestUpgradeOfThirdRelease has a host of the third release join a cluster that this code has created, as when an autoscaling
 // group boots an old image. That host is upgraded, both go back, and the manager is upgraded. In each mixture, bridged, encrypted
 // and routed networks work with their published ports and a service, and connections stay open.
-func TestUpgradeOfThirdRelease(t *testing.T) {
+func TestUpgradeOfThirdRelease(t *testing.T) { upgradeAndGoBack(t, thirdRelease, (*member).goBack) }
+
+// TestUpgradeOfFourthRelease does the same at cluster version 5, with a policy. To go back, the package only restarts the daemon.
+func TestUpgradeOfFourthRelease(t *testing.T) { upgradeAndGoBack(t, fourthRelease, (*member).replace) }
+
+func upgradeAndGoBack(t *testing.T, commit string, goBack func(*member, release)) {
 	root(t)
 	linktest.Need(t, "ip", "nft", "iptables", "/usr/lib/cni/ptp")
-	old, err := buildThird()
+	old, err := buildRelease(commit)
 	linktest.Must(t, err)
 	all, _ := places(t, lab.IPv4, 3, nil)
 	h1, h2, outsider := all[0], all[1], all[2]
@@ -68,8 +73,13 @@ func TestUpgradeOfThirdRelease(t *testing.T) {
 		}
 		return out
 	}
+	policyHolds := func() {}
+	if commit != thirdRelease {
+		policyHolds = s.withPolicy()
+	}
 	works := func() {
 		t.Helper()
+		policyHolds()
 		for i, m := range hosts {
 			for port, pair := range [][]*container{green, vault, pods} {
 				sees(t, pair[i], pair[1-i].ip.String()+":80", pair[i].ip.String())
@@ -99,8 +109,8 @@ func TestUpgradeOfThirdRelease(t *testing.T) {
 		to   release
 	}{
 		{"the worker is upgraded", h2, (*member).replace, release{}},
-		{"the manager goes back", h1, (*member).goBack, old},
-		{"the worker goes back", h2, (*member).goBack, old},
+		{"the manager goes back", h1, goBack, old},
+		{"the worker goes back", h2, goBack, old},
 		{"the manager is upgraded", h1, (*member).replace, release{}},
 	} {
 		t.Log(step.what)
@@ -115,6 +125,28 @@ func TestUpgradeOfThirdRelease(t *testing.T) {
 		}
 		if got := essence(t, h1); got != was {
 			t.Errorf("%s: the cluster is\n%s\nand was\n%s", step.what, got, was)
+		}
+	}
+}
+
+// withPolicy adds a network with a policy. The returned function checks that each host enforces it, and follows a change of labels.
+func (s script) withPolicy() (check func()) {
+	t, hosts := s.t, []*member{s.h1, s.h2}
+	s.h1.sh("network create shop --subnet 10.45.0.0/24")
+	s.h1.apply("{network: shop, policies: [{name: db, select: tier=db, ingress: [{from: [tier=api]}]}]}")
+	var servers, clients []*container
+	for i, m := range hosts {
+		servers = append(servers, s.add(m, "shop", fmt.Sprint("db", i), "--label tier=db"))
+		clients = append(clients, s.add(m, "shop", fmt.Sprint("client", i), ""))
+	}
+	return func() {
+		t.Helper()
+		for i, m := range hosts {
+			client, server := clients[i], servers[1-i]
+			shutOut(t, client, server)
+			m.sh("endpoint update shop client%d --label tier=api", i)
+			sees(t, client, server.ip.String()+":80", client.ip.String())
+			m.sh("endpoint update shop client%d --label tier=guest", i)
 		}
 	}
 }

@@ -21,6 +21,7 @@ const (
 	firstRelease  = "0dd08cc"
 	secondRelease = "e12dd05"
 	thirdRelease  = "be8732c"
+	fourthRelease = "0c876eca"
 )
 
 // release holds a release's binary paths. Empty paths select the current code.
@@ -29,6 +30,7 @@ type release struct{ overlayd, overlayctl string }
 func buildFirst() (release, error)  { return buildRelease(firstRelease) }
 func buildSecond() (release, error) { return buildRelease(secondRelease) }
 func buildThird() (release, error)  { return buildRelease(thirdRelease) }
+func buildFourth() (release, error) { return buildRelease(fourthRelease) }
 
 // runIn runs a command line of bash in a folder. Go commands in it share the build cache of the tests.
 func runIn(dir, line string) error {
