@@ -47,17 +47,22 @@ func (t *Trial) Arrives(p *Packet) Fate { return t.through(p, "loopback", "from_
 func (t *Trial) Starts(p *Packet) Fate { return t.through(p, "from_host") }
 
 // Passes evaluates the forward and postrouting chains.
-func (t *Trial) Passes(p *Packet) Fate { return t.through(p, "apart", "addresses") }
+func (t *Trial) Passes(p *Packet) Fate {
+	return t.through(p, "apart", "addresses", "masquerade_egress")
+}
 
 func (t *Trial) through(p *Packet, chains ...string) (f Fate) {
 	for _, name := range chains {
 		i := slices.IndexFunc(t.chains, func(c *firewall.Chain) bool { return c.Name == name })
-		if i < 0 || f.Dropped {
+		if i < 0 || f.Dropped || f.Own {
 			continue
 		}
 		r := t.chains[i].Follow(firewall.Packet{
 			In: p.In, Out: p.Out, Src: p.Src, Dst: p.Dst, Protocol: p.Protocol, DstPort: p.DstPort, DNAT: p.Translated, ToLocal: p.ToHost,
 		})
+		if name == "masquerade_egress" && r.SNAT == nil {
+			continue // an earlier chain has the rule that decides
+		}
 		if f = (Fate{Dropped: r.Dropped, Rule: r.Rule.Comment, Own: r.SNAT != nil}); len(r.Targets) > 0 {
 			f.To = r.Targets[0]
 		}

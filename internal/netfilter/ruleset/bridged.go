@@ -48,8 +48,11 @@ func (b *builder) bridged(networks []*Network, noTransit Families) {
 		r.Add("from a network", dispatch(expr.MetaKeyIIFNAME, fromNetwork))
 		r.Add("to a network", dispatch(expr.MetaKeyOIFNAME, toNetwork))
 	})
-	b.nat("addresses", nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource, subnets, func(r *nft.Rules) {
+	b.nat("addresses", nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource, nil, func(r *nft.Rules) {
 		r.Add("to a network", dispatch(expr.MetaKeyOIFNAME, intoNetwork))
+	})
+	// The operator's SNAT rules come first. Among chains of one priority, the kernel would prefer the one that was loaded last.
+	b.nat("masquerade_egress", nftables.ChainHookPostrouting, behind(nftables.ChainPriorityNATSource, 1), subnets, func(r *nft.Rules) {
 		for _, s := range subnets {
 			masqueradeEgress(r, s)
 		}
