@@ -19,8 +19,9 @@ type dump struct {
 	LegacySuffix bool                   `json:",omitempty"` // the host has the program iptables-legacy
 	Indexes      map[string]int         `json:",omitempty"` // of the devices, if a rule needs them
 
-	live bool
-	conn *nft.Conn
+	live            bool
+	leavesLargeSets bool // see ReadLive
+	conn            *nft.Conn
 }
 
 type legacyTable struct {

@@ -104,12 +104,31 @@ func (r *Ruleset) readTable(t *Table) error {
 	sets, err := r.dump.list(id, unix.NFT_MSG_GETSET, "")
 	for _, a := range sets {
 		if name := a.Get(unix.NFTA_SET_NAME).Text(); t.sets[name] != nil {
-			elements, err := r.dump.list(id, unix.NFT_MSG_GETSETELEM, name)
+			s, err := r.readSet(id, name, a)
 			if err != nil {
 				return err
 			}
-			t.sets[name] = newSet(a, elements)
+			t.sets[name] = s
 		}
 	}
 	return err
+}
+
+func (r *Ruleset) readSet(table *nftables.Table, name string, a nft.Attrs) (*set, error) {
+	// nft states the size of a set that is written into a rule. A firewall has many of those, and they need no test.
+	const few = 256
+	size := a.Get(unix.NFTA_SET_DESC).Get(unix.NFTA_SET_DESC_SIZE).Number()
+	if r.dump.leavesLargeSets && (size == 0 || size > few) {
+		large, err := nft.IsLarge(table, name, largeSetBytes)
+		if err != nil {
+			return nil, err
+		}
+		if large {
+			s := newSet(a, nil)
+			s.large = &largeSet{table: table, name: name, answers: map[string]nft.Attrs{}}
+			return s, nil
+		}
+	}
+	elements, err := r.dump.list(table, unix.NFT_MSG_GETSETELEM, name)
+	return newSet(a, elements), err
 }

@@ -97,11 +97,17 @@ const exempting = "overlayd-host"
 func Filtering(c *Chain) bool { return c.Table.Name != exempting }
 
 // Read reads the base chains for which want is true, and their tables. nil selects all. It needs CAP_NET_ADMIN.
-func Read(want func(*Chain) bool) (*Ruleset, error) {
+func Read(want func(*Chain) bool) (*Ruleset, error) { return read(want, false) }
+
+// ReadLive is Read at a cost that does not grow with the sets. It leaves large ones in the kernel, and looks up each key when a packet
+// first needs it. So the result cannot be saved, and has to be used in the same network namespace.
+func ReadLive(want func(*Chain) bool) (*Ruleset, error) { return read(want, true) }
+
+func read(want func(*Chain) bool, leaveLargeSets bool) (*Ruleset, error) {
 	if want == nil {
 		want = func(*Chain) bool { return true }
 	}
-	d := &dump{Lists: map[string][]nft.Attrs{}, live: true}
+	d := &dump{Lists: map[string][]nft.Attrs{}, live: true, leavesLargeSets: leaveLargeSets}
 	defer d.close()
 	return d.compile(want)
 }

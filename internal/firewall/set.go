@@ -15,6 +15,7 @@ type set struct {
 	keyLen   int  // 0 = the content is unknown
 	volatile bool // elements come or go without a transaction
 	elements []element
+	large    *largeSet // replaces elements; nil = they were read
 }
 
 type element struct {
@@ -61,6 +62,9 @@ func newSet(a nft.Attrs, messages []nft.Attrs) *set {
 func (s *set) find(key value) (is truth, data []nft.Attrs) {
 	if s.keyLen == 0 {
 		return unknown, nil
+	}
+	if s.large != nil {
+		return s.large.find(key.slice(0, s.keyLen))
 	}
 	is = no
 	for _, e := range s.elements {

@@ -135,7 +135,7 @@ func (h host) blocker(c *firewall.Chain, f flow) (_ firewall.Rule, blocked bool)
 
 func (h host) obstacles(flows []flow) (out []string, err error) {
 	var own firewall.Table
-	rules, err := firewall.Read(func(c *firewall.Chain) bool {
+	rules, err := firewall.ReadLive(func(c *firewall.Chain) bool {
 		if c.Table.Name == ownTable {
 			own = *c.Table
 			return false

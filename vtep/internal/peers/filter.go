@@ -63,7 +63,7 @@ type hostFirewall struct {
 }
 
 func readFirewall(port uint16, h *health.Tracker) *hostFirewall {
-	rules, err := firewall.Read(func(c *firewall.Chain) bool { return isFirewall(c.Table.Name) && !c.NAT && c.Hook != firewall.Forward })
+	rules, err := firewall.ReadLive(func(c *firewall.Chain) bool { return isFirewall(c.Table.Name) && !c.NAT && c.Hook != firewall.Forward })
 	h.Set(unreadable, "firewall", err)
 	return &hostFirewall{rules: rules, port: port, rulings: map[path]ruling{}}
 }
