@@ -73,7 +73,8 @@ There are three severities. Loss: packets, connections or cluster changes are
 failing now. Risk: they may fail. Notice: no action is needed.
 
 Exit codes: 0 if no finding is a loss; 1 if one is, or if overlayd is set up on
-this host but does not respond; 2 if the command line is wrong.`,
+this host but does not respond; 2 if the command line is wrong. With HOST, all
+findings are printed, but only a loss on the path to HOST gives 1.`,
 		Example: `  overlayctl doctor
   overlayctl doctor 192.0.2.7
   overlayctl doctor --cluster
@@ -140,7 +141,20 @@ func (a *app) diagnoseHost(ctx context.Context, o doctorFlags, hosts []string) (
 			return fmt.Errorf("cannot save the snapshot: %w", err)
 		}
 	}
-	return a.showFindings(rules.Diagnose(s), s.Daemon != nil)
+	res := rules.Diagnose(s)
+	lossElsewhere := hasLoss(res) && len(hosts) > 0 && !rules.PathsLose(s)
+	if lossElsewhere {
+		res.Notes = append(res.Notes, "The exit code is 0, because no loss was found on the path to "+alternatives(hosts)+".")
+	}
+	err = a.showFindings(res, s.Daemon != nil)
+	if lossElsewhere && errors.Is(err, errLoss) {
+		return nil
+	}
+	return err
+}
+
+func hasLoss(res *overlaydv1.DiagnoseResponse) bool {
+	return len(res.Findings) > 0 && res.Findings[0].Weight == api.WeightLoss
 }
 
 // snapshot returns the daemon's snapshot. Without one, it runs the other collectors itself.
@@ -200,7 +214,7 @@ func (a *app) diagnoseFiles(paths []string) error {
 func (a *app) showFindings(res *overlaydv1.DiagnoseResponse, withDaemon bool) error {
 	printable.Encodable(res)
 	err := orData(a, func(res *overlaydv1.DiagnoseResponse) error { return a.printFindings(res, withDaemon) })(res)
-	if err == nil && len(res.Findings) > 0 && res.Findings[0].Weight == api.WeightLoss {
+	if err == nil && hasLoss(res) {
 		return errLoss
 	}
 	return err

@@ -2,9 +2,13 @@ package rules
 
 import (
 	"fmt"
+	"net/netip"
+	"slices"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
+	"github.com/overlayd/overlayd/cmd/internal/doctor/merge"
 	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 var _ = register(host, namedHosts)
@@ -24,4 +28,43 @@ func namedHosts(s *facts.Snapshot, r *report) {
 			r.note("The path to %s carries %d bytes, and %s sends %d (measured with %s).", p.Name, p.Carries.Size, p.Route.Device, p.Route.MTU, p.Carries.Method)
 		}
 	}
+}
+
+// withNamedHosts restores the findings about named hosts that were merged into a cause. Scripts look for the check `peer`.
+func withNamedHosts(merged []*overlaydv1.Finding, s *facts.Snapshot) []*overlaydv1.Finding {
+	r := newReport(s)
+	namedHosts(s, r)
+	for _, f := range r.Findings {
+		f.Node = s.Node
+		if !slices.ContainsFunc(merged, func(o *overlaydv1.Finding) bool { return o.Check == f.Check && o.Problem == f.Problem }) {
+			merged = append(merged, f)
+		}
+	}
+	api.SortFindings(merged)
+	return merged
+}
+
+// PathsLose reports whether packets to the hosts that the user has named are lost: on their paths, or by what all traffic of this
+// host shares. Faults of other nodes, of containers and of the cluster do not count.
+func PathsLose(s *facts.Snapshot) bool {
+	named := *s
+	named.Remotes = map[netip.Addr]*facts.Remote{}
+	peers := map[string]bool{}
+	for _, p := range s.Paths {
+		if remote := s.Remotes[p.Address]; remote != nil {
+			named.Remotes[p.Address] = remote
+		}
+		peers[peerAt(s.Daemon, p.Address).String()] = true
+	}
+	r := newReport(s)
+	for _, apply := range []func(*facts.Snapshot, *report){kernelTables, snatRace, hairpin, tooWide, namedHosts, tunnelUnderlay} {
+		apply(&named, r)
+	}
+	for _, symptom := range Observe(s).Symptoms {
+		ofDaemon := symptom.Finding.Check == "node_down" || symptom.Kind == merge.Hung // HOST needs no daemon
+		if peers[symptom.Address] && !ofDaemon {
+			r.Findings = append(r.Findings, symptom.Finding)
+		}
+	}
+	return slices.ContainsFunc(r.Findings, func(f *overlaydv1.Finding) bool { return f.Weight == api.WeightLoss })
 }

@@ -62,6 +62,9 @@ func Diagnose(snapshots ...*facts.Snapshot) *overlaydv1.DiagnoseResponse {
 	}
 	silentTunnelsExplained(snapshots, reports)
 	res := &overlaydv1.DiagnoseResponse{Findings: merge.Reports(reports...), Notes: merge.Notes(reports...)}
+	for _, s := range snapshots {
+		res.Findings = withNamedHosts(res.Findings, s)
+	}
 	for _, r := range reports {
 		res.Nodes = append(res.Nodes, r.Node)
 	}

@@ -290,14 +290,22 @@ func (c *scene) peerOf(d *facts.KernelDrop) netip.Addr {
 }
 
 func (c *scene) peer(a netip.Addr) netip.Addr {
-	if c.Daemon == nil || !c.host || !a.IsValid() {
+	if !c.host {
 		return netip.Addr{}
 	}
-	if _, is := c.Daemon.Nodes[a]; is {
+	return peerAt(c.Daemon, a)
+}
+
+// peerAt returns the peer that has an address, or the invalid address. d may be nil.
+func peerAt(d *facts.Daemon, a netip.Addr) netip.Addr {
+	if d == nil || !a.IsValid() {
+		return netip.Addr{}
+	}
+	if _, is := d.Nodes[a]; is {
 		return a
 	}
-	for i := range c.Daemon.Paths {
-		if p := &c.Daemon.Paths[i]; p.Peer == a || slices.ContainsFunc(p.Candidates, func(x vtep.CandidateStatus) bool { return x.Remote == a }) {
+	for i := range d.Paths {
+		if p := &d.Paths[i]; p.Peer == a || slices.ContainsFunc(p.Candidates, func(x vtep.CandidateStatus) bool { return x.Remote == a }) {
 			return p.Peer
 		}
 	}
