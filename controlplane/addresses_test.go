@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/internal/clusterversion"
 )
 
 func balanced(name, swarm string, subnets ...string) *statev1.Command {
@@ -118,6 +119,40 @@ func TestOverlapRaisesVersion(t *testing.T) {
 				nodes := len(w.Tables().Nodes())
 				if _, err := a.Restore(a.ctx(), &backup, Options{}); err != nil || len(a.Tables().Nodes()) != nodes {
 					t.Errorf("a backup of version 4 leaves %d of %d nodes: %v", len(a.Tables().Nodes()), nodes, err)
+				}
+			})
+		})
+	}
+}
+
+// A refused change leaves the version alone. The caller of an accepted one learns of the raise, also on a host that joins.
+func TestOnlyAcceptedChangesRaiseVersion(t *testing.T) {
+	for _, cause := range []string{"network", "join"} {
+		t.Run(cause, func(t *testing.T) {
+			virtual(t, func(t *testing.T, s *site) {
+				a, late := s.host(), s.host()
+				token := a.init("taken").Worker
+				a.propose(balanced("taken", "s", "192.0.2.0/24"))
+				ctx, raised := clusterversion.Listen(a.ctx())
+				overlap := func(name string) (err error) {
+					if cause == "join" {
+						inside := Options{Name: name, Addresses: []netip.Addr{late.addr, netip.MustParseAddr("192.0.2.9")}}
+						_, err = late.Join(ctx, token, []string{a.control()}, inside)
+						return err
+					}
+					c := balanced("second", "t", "192.0.2.0/24")
+					c.GetCreateNetwork().Name = name
+					_, err = a.Propose(ctx, c)
+					return err
+				}
+				if err := overlap("taken"); !isKind(err, statev1.Error_KIND_EXISTS) {
+					t.Fatalf("a name that is taken: %v", err)
+				}
+				if err := a.Fresh(ctx); err != nil || a.Tables().Rules() != 4 || raised() != nil {
+					t.Fatalf("after a refusal the version is %d, and the caller hears %v: %v", a.Tables().Rules(), raised(), err)
+				}
+				if err := overlap("free"); err != nil || raised() == nil || *raised() != (clusterversion.Raise{From: 4, To: 5}) {
+					t.Errorf("the caller hears %v: %v", raised(), err)
 				}
 			})
 		})

@@ -11,6 +11,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/internal/manager"
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
+	"github.com/overlayd/overlayd/internal/clusterversion"
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
@@ -41,7 +42,8 @@ func (m *member) propose(ctx context.Context, c *statev1.Command) (*statev1.Resu
 	}
 	c.Version = m.peers.Replica.VersionFor(c)
 	manager.Complete(c)
-	if c.Version > m.peers.Replica.Rules() {
+	before := m.peers.Replica.Rules()
+	if c.Version > before {
 		// A leader that runs an older release may not check this.
 		if err := m.peers.RequireVersion(ctx, m.peers.Newest().Nodes(), c.Version); err != nil {
 			return nil, err
@@ -55,6 +57,10 @@ func (m *member) propose(ctx context.Context, c *statev1.Command) (*statev1.Resu
 		return nil, err
 	}
 	m.await(ctx, res.Index)
+	// A leader of an earlier release raises the version even for a command that it then refuses.
+	if res.Result.GetError() == nil || m.peers.Replica.Rules() >= c.Version {
+		clusterversion.Report(ctx, clusterversion.Raise{From: before, To: c.Version})
+	}
 	return res.Result, peer.RefusalOf(res.Result.GetError())
 }
 

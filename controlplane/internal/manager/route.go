@@ -118,6 +118,9 @@ func (s *Server) decide(ctx context.Context, c *statev1.Command) (*statev1.Resul
 		return nil, connect.NewError(connect.CodeUnimplemented, err)
 	}
 	if c.Version = state.Needs(c); c.Version > s.Store.Rules() && s.Raft.IsLeader() {
+		if err := s.tryAtNewVersion(ctx, c); err != nil {
+			return nil, err
+		}
 		if err := s.raiseVersion(ctx, c.Version); err != nil {
 			return nil, err
 		}

@@ -20,6 +20,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/identity"
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
+	"github.com/overlayd/overlayd/internal/clusterversion"
 )
 
 const (
@@ -48,7 +49,7 @@ func (m *Manager) Register(mux *http.ServeMux) {
 	limit := peer.HandlerOptions()
 	mux.HandleFunc("GET "+MembershipPath, m.serveMembership)
 	mux.HandleFunc("GET "+secretsPath, m.serveSecretsIndex)
-	mux.Handle(peerv1connect.NewJoinServiceHandler(m, limit))
+	mux.Handle(peerv1connect.NewJoinServiceHandler(m, limit, clusterversion.Relay()))
 	mux.Handle(m.Peers.ForMembers(peerv1connect.NewPeerServiceHandler(peerService{m}, limit)))
 }
 
@@ -145,6 +146,7 @@ func (m *Manager) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 		}
 		add.Version = v
 	}
+	raise := clusterversion.Raise{From: s.Store.Rules(), To: add.Version}
 	res, err := m.Route(ctx, &peerv1.ProposeRequest{Command: add})
 	if err != nil {
 		return nil, err
@@ -152,6 +154,7 @@ func (m *Manager) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 	if err := peer.RefusalOf(res.Result.GetError()); err != nil {
 		return nil, peer.ToWire(err)
 	}
+	clusterversion.Report(ctx, raise)
 	cert, err := Issue(secrets, req.CertificateRequest, node.Id, role)
 	if err != nil {
 		return nil, err

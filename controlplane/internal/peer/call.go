@@ -16,6 +16,7 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/internal/clusterversion"
 )
 
 // Protocols on the control port, as TLS application protocols (RFC 7301).
@@ -72,7 +73,7 @@ func newConn(t http.RoundTripper, host string) Conn {
 	return Conn{
 		peerv1connect.NewAuthorityServiceClient(c, url, limit), peerv1connect.NewCaptureServiceClient(c, url, limit),
 		peerv1connect.NewExplainServiceClient(c, url, limit), peerv1connect.NewFiguresServiceClient(c, url, limit),
-		peerv1connect.NewJoinServiceClient(c, url, limit), peerv1connect.NewPeerServiceClient(c, url, limit),
+		peerv1connect.NewJoinServiceClient(c, url, limit, clusterversion.Relay()), peerv1connect.NewPeerServiceClient(c, url, limit),
 		peerv1connect.NewRulesServiceClient(c, url, limit), peerv1connect.NewSealServiceClient(c, url, connect.WithReadMaxBytes(MaxRequest)),
 		peerv1connect.NewBenchServiceClient(c, url, connect.WithReadMaxBytes(MaxRequest)),
 		peerv1connect.NewSwarmNodeServiceClient(c, url, connect.WithReadMaxBytes(MaxAnswer)),
