@@ -38,7 +38,7 @@ func TestSwarmAddresses(t *testing.T) {
 	newReplica(t, a.member, "slow", "--ip", "10.42.0.9")
 	a.docker("network", "rm", network)
 	a.docker(append(create, "successor")...)
-	a.prints(`still\s+in\s+use`, "cluster", "status", "-o", "json")
+	a.prints(`still\s+in\s+use.*finish-upgrade`, "cluster", "status", "-o", "json")
 	a.ctl("endpoint", "rm", network, "slow")
 	a.prints("^successor\n$", "network", "ls", "--quiet")
 

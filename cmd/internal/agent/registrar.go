@@ -213,7 +213,8 @@ func (g *Registrar) register(ctx context.Context, r *endpoint.Record) error {
 			return g.giveUp(r, err)
 		}
 	}
-	if c := r.Workload.Container(); c != nil { // before the announcement ends, so that a replica stays in its service
+	// This precedes the end of the announcement, so that a replica stays in its service. A restored backup may have a lower version.
+	if c := r.Workload.Container(); c != nil && g.cp.Tables().Rules() >= convert.ServiceRules {
 		update := &statev1.UpdateEndpoint{Id: e.Id, Aliases: &statev1.Aliases{Names: r.Workload.Aliases}, Container: c}
 		_, err := g.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_UpdateEndpoint{UpdateEndpoint: update}})
 		if _, refused := errors.AsType[controlplane.Refusal](err); err != nil && !refused { // the Docker reconciler reports unusable names

@@ -74,6 +74,10 @@ func (d Driver) AcceptNetwork(ctx context.Context, n *dockerapi.Network) error {
 		if id, _ := d.await(ctx, n.ID); id != "" {
 			return nil
 		}
+		if old := swarmNetworksOver(d.tables().Networks(), n.Subnets()); len(old) > 0 {
+			return fmt.Errorf("this network is not in the cluster yet, and the earlier network %s still has its subnet: "+
+				"wait for the old tasks to stop, or run `overlayctl doctor` on a manager", old[0].Docker.Name)
+		}
 		err := errors.New("no Swarm manager has added this network to the cluster: run `overlayctl docker setup` and `overlayctl doctor` on a manager")
 		if overlap := Conflict(d.tables(), n.Subnets()); overlap != nil {
 			return fmt.Errorf("%w; also, %w", err, overlap)

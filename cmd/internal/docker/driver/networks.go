@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -17,14 +18,14 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/internal/clusterversion"
 )
 
 // ResyncEvery is the longest time between two passes of the reconciler.
 const ResyncEvery = 30 * time.Second
 
-// predecessorTime is how long a Swarm's network waits for a removed one with its subnet. Having both raises the cluster version,
-// which a stack that is deployed again should not do.
-const predecessorTime = 30 * time.Second
+// otherSwarmTime is how long a network waits for one of another Swarm with its subnet. That Swarm may just have been dissolved.
+const otherSwarmTime = 30 * time.Second
 
 // Config holds the dependencies of Networks.
 type Config struct {
@@ -124,13 +125,19 @@ func (p *Networks) Adopt(ctx context.Context, n *dockerapi.Network, swarm string
 		return errors.New("another host has created a network of this name first: remove this one (docker compose down, or docker network rm), and the other appears here; to change its settings, remove it on all hosts first")
 	}
 	command := &statev1.Command{Kind: &statev1.Command_CreateNetwork{CreateNetwork: create}}
-	stopping := swarm != "" && !p.removePredecessors(ctx, n, swarm)
+	if swarm != "" {
+		p.removePredecessors(ctx, n, swarm)
+	}
 	overlap := Conflict(t, n.Subnets())
-	switch {
-	case overlap != nil && swarm == "":
+	if overlap != nil && swarm == "" {
 		return overlap
-	case stopping && t.VersionFor(command) > t.Rules() && p.waited(n.ID) < predecessorTime:
-		return errors.New("the previous network with its subnet is still in use: wait for its tasks to stop")
+	}
+	raise := clusterversion.Raise{From: t.Rules(), To: t.VersionFor(command)}
+	if raise.To > raise.From {
+		if old := awaited(t.Networks(), n.Subnets(), swarm, p.waited(n.ID)); old != nil {
+			return fmt.Errorf("the previous network with its subnet is still in use: wait for the containers in `overlayctl endpoint ls %s` "+
+				"to stop; `overlayctl cluster finish-upgrade` allows both networks at once, but then %s", old.Name, raise.Effect())
+		}
 	}
 	create.Name = nameFor(create.Docker, func(name string) bool { return t.NetworkByName(name) != nil })
 	if err := Propose(ctx, p.Cluster, command); err != nil && overlap != nil {
@@ -145,16 +152,36 @@ func (p *Networks) Adopt(ctx context.Context, n *dockerapi.Network, swarm string
 	return nil
 }
 
-// removePredecessors removes the unused networks of former Swarms that overlap n, because a new Swarm assigns their subnets again. It
-// reports whether n now overlaps no network of any Swarm.
-func (p *Networks) removePredecessors(ctx context.Context, n *dockerapi.Network, swarm string) (free bool) {
-	free = true
-	for _, o := range p.Cluster.Tables().Networks() {
-		if owner := o.Docker.GetSwarm(); owner != "" && slices.ContainsFunc(n.Subnets(), convert.IPv4Subnet(o).Overlaps) {
-			free = owner != swarm && time.Since(o.Created.AsTime()) > ResyncEvery && p.Remove(ctx, o) == nil && free
+// removePredecessors removes the unused networks of former Swarms that overlap n, because a new Swarm assigns their subnets again.
+func (p *Networks) removePredecessors(ctx context.Context, n *dockerapi.Network, swarm string) {
+	for _, o := range swarmNetworksOver(p.Cluster.Tables().Networks(), n.Subnets()) {
+		if o.Docker.Swarm != swarm && time.Since(o.Created.AsTime()) > ResyncEvery {
+			_ = p.Remove(ctx, o) // it stays while it has containers
 		}
 	}
-	return free
+}
+
+// awaited returns the network for whose removal a new network of a Swarm waits, because having both would raise the cluster
+// version. It returns nil if there is none.
+func awaited(all []*statev1.Network, subnets []netip.Prefix, swarm string, waited time.Duration) *statev1.Network {
+	for _, o := range swarmNetworksOver(all, subnets) {
+		// A Swarm assigns a subnet again only after the removal of its network. That one goes with its last task, however late.
+		if o.Docker.Swarm == swarm || waited < otherSwarmTime {
+			return o
+		}
+	}
+	return nil
+}
+
+// swarmNetworksOver returns the networks of any Swarm that overlap some subnets.
+func swarmNetworksOver(all []*statev1.Network, subnets []netip.Prefix) (out []*statev1.Network) {
+	overlaps := func(p netip.Prefix) bool { return slices.ContainsFunc(subnets, p.Overlaps) }
+	for _, o := range all {
+		if o.Docker.GetSwarm() != "" && slices.ContainsFunc(convert.Prefixes(o.Subnets), overlaps) {
+			out = append(out, o)
+		}
+	}
+	return out
 }
 
 // waited returns the time since its first call for a Docker network.
