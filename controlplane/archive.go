@@ -100,6 +100,7 @@ type BackupSummary struct {
 	Nodes     uint64 `json:"nodes"`
 	Networks  uint64 `json:"networks"`
 	Endpoints uint64 `json:"endpoints"` // container endpoints only
+	Version   uint32 `json:"clusterVersion"`
 }
 
 // InspectBackup verifies and summarizes a backup. It does not need a running node.
@@ -109,6 +110,7 @@ func InspectBackup(in io.Reader) (BackupSummary, error) {
 		return BackupSummary{}, err
 	}
 	s := BackupSummary{ClusterID: store.ClusterID(), Nodes: uint64(len(store.Nodes())), Networks: uint64(len(store.Networks()))}
+	s.Version = store.Rules()
 	for _, e := range store.Endpoints("", "") {
 		if !e.Spare && !e.Host && e.Service == nil {
 			s.Endpoints++

@@ -16,6 +16,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/durable"
+	"github.com/overlayd/overlayd/internal/clusterversion"
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
@@ -137,11 +138,16 @@ A backup with a wrong checksum changes nothing.`,
 				in = f
 			}
 			if dryRun {
-				return a.inspectBackup(in)
+				return a.inspectBackup(cmd.Context(), in)
 			}
 			client := api.NewClient(a.socket)
 			defer client.Close()
+			_, before := a.clusterVersion(cmd.Context())
 			res, err := client.RestoreFrom(cmd.Context(), in)
+			if before > 0 { // the daemon reports no raise on a stream
+				_, after := a.clusterVersion(cmd.Context())
+				clusterversion.Report(cmd.Context(), clusterversion.Raise{From: before, To: after})
+			}
 			if err != nil {
 				return err
 			}
@@ -153,10 +159,14 @@ A backup with a wrong checksum changes nothing.`,
 	return cmd
 }
 
-func (a *app) inspectBackup(in io.Reader) error {
+func (a *app) inspectBackup(ctx context.Context, in io.Reader) error {
 	s, err := controlplane.InspectBackup(in)
 	if err != nil {
 		return err
+	}
+	id, version := a.clusterVersion(ctx)
+	if id == s.ClusterID && version > 0 && version < s.Version {
+		fmt.Fprintln(a.stderr, "warning: "+clusterversion.Raise{From: version, To: s.Version}.Planned())
 	}
 	if a.output.data() {
 		return a.printValue(s)

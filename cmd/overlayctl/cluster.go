@@ -17,7 +17,7 @@ import (
 
 func (a *app) clusterCommand() *cobra.Command {
 	group := &cobra.Command{Use: "cluster", Short: "Show, upgrade and repair the cluster"}
-	group.AddCommand(a.clusterStatusCommand(), a.clusterFinishCommand(), a.clusterRecoverCommand(), a.clusterCACommand())
+	group.AddCommand(a.clusterStatusCommand(), a.clusterInspectCommand(), a.clusterFinishCommand(), a.clusterRecoverCommand(), a.clusterCACommand())
 	return group
 }
 
@@ -64,6 +64,9 @@ func (a *app) printClusterStatus(res *overlaydv1.GetClusterStatusResponse) error
 	p.add("index", "%s committed, %s applied here%s", count(st.GetRaftIndex()), count(st.GetReplicaIndex()), behind)
 	if r := st.GetRules(); r != nil { // older daemons do not report the cluster version
 		p.add(a.label("cluster version", "rules"), "%s", a.versionText(r))
+		if a.terminal {
+			p.add("rollback", "%s", rollbackText(r))
+		}
 	}
 	if ca := st.GetAuthority(); ca != nil {
 		p.add("CA", "%s", authorityText(ca))
@@ -118,6 +121,7 @@ func (a *app) versionText(r *overlaydv1.Rules) string {
 }
 
 func (a *app) clusterFinishCommand() *cobra.Command {
+	var dryRun bool
 	cmd := &cobra.Command{
 		Use:   "finish-upgrade",
 		Short: "Finish an upgrade, after all nodes have the new release",
@@ -130,10 +134,13 @@ after the first use of a feature that needs the newer version.
 
 The command fails if any node is unreachable or does not support the newer
 version, and lists those nodes.`,
-		Example:           "  overlayctl cluster finish-upgrade",
+		Example:           "  overlayctl cluster finish-upgrade --dry-run\n  overlayctl cluster finish-upgrade",
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if dryRun {
+				return request(cmd, a, callTimeout, (*api.Client).GetClusterStatus, &overlaydv1.GetClusterStatusRequest{}, a.previewFinish)
+			}
 			return a.change(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				res, err := c.FinishUpgrade(ctx, &overlaydv1.FinishUpgradeRequest{})
 				if connect.CodeOf(err) == connect.CodeUnimplemented {
@@ -146,6 +153,7 @@ version, and lists those nodes.`,
 			})
 		},
 	}
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only show the new version, and the releases that it excludes")
 	a.addOutput(cmd)
 	return cmd
 }

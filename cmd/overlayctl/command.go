@@ -20,6 +20,7 @@ import (
 	"github.com/overlayd/overlayd/bench/lab"
 	"github.com/overlayd/overlayd/cmd/internal/learn"
 	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/internal/clusterversion"
 	"github.com/overlayd/overlayd/internal/number"
 	"github.com/overlayd/overlayd/internal/printable"
 )
@@ -122,7 +123,11 @@ func run(ctx context.Context, args []string, env environment) int {
 	root.SetArgs(args)
 	root.SetOut(env.stdout)
 	root.SetErr(env.stderr)
+	ctx, raised := clusterversion.Listen(ctx)
 	cmd, err := root.ExecuteContextC(ctx)
+	if r := raised(); r != nil {
+		fmt.Fprintln(env.stderr, "warning: "+r.Done())
+	}
 	if err == nil {
 		return exitOK
 	}

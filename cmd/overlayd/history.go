@@ -134,7 +134,7 @@ func clusterSnapshot(cp *controlplane.Node) (*history.Cluster, map[netip.Addr]*o
 	if t.Node(self) == nil {
 		return c, nil
 	}
-	c.Nodes = map[string]string{self: view.Node}
+	c.Nodes, c.Version = map[string]string{self: view.Node}, t.Rules()
 	nodes, alive := map[netip.Addr]*overlaydv1.GossipPeer{}, cp.Alive()
 	for _, p := range view.Peers {
 		c.Nodes[p.Id] = p.Name

@@ -19,6 +19,7 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1/overlaydv1connect"
+	"github.com/overlayd/overlayd/internal/clusterversion"
 )
 
 // maxAnswer limits one message from the daemon, in bytes. A full FDB page is about a tenth of this size.
@@ -58,7 +59,7 @@ func NewClient(socket string) *Client {
 		},
 		DisableCompression: true, // no benefit on a unix socket
 	}}
-	opts := []connect.ClientOption{connect.WithReadMaxBytes(maxAnswer), connect.WithAcceptCompression("gzip", nil, nil)}
+	opts := []connect.ClientOption{connect.WithReadMaxBytes(maxAnswer), connect.WithAcceptCompression("gzip", nil, nil), clusterversion.Relay()}
 	return &Client{
 		NodeServiceClient:    overlaydv1connect.NewNodeServiceClient(hc, "http://overlayd", opts...),
 		ClusterServiceClient: overlaydv1connect.NewClusterServiceClient(hc, "http://overlayd", opts...),

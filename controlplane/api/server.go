@@ -15,6 +15,7 @@ import (
 	"golang.org/x/net/netutil"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1/overlaydv1connect"
+	"github.com/overlayd/overlayd/internal/clusterversion"
 )
 
 // Server answers the API for one node.
@@ -73,6 +74,7 @@ func (s *Server) handler() http.Handler {
 		connect.WithCompression("gzip", nil, nil), // no benefit on a unix socket
 		connect.WithRecover(recovered(s.log)),
 		connect.WithInterceptors(connect.UnaryInterceptorFunc(encodable)),
+		clusterversion.Relay(),
 	}
 	mux := http.NewServeMux()
 	mux.Handle(overlaydv1connect.NewNodeServiceHandler(nodeService{node: s.node, stop: s.stop},

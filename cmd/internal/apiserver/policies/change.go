@@ -15,6 +15,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/clusterversion"
 	"github.com/overlayd/overlayd/internal/policy/policyfile"
 )
 
@@ -96,17 +97,39 @@ func (s *Service) ApplyPolicies(ctx context.Context, req *overlaydv1.ApplyPolici
 	if size := proto.Size(set); size > maxChange {
 		return nil, api.Errorf(api.Invalid, "", "the new and changed policies have %d KiB, and the limit is %d: split the file", size>>10, maxChange>>10)
 	}
-	if !req.DryRun && len(set.Put) > 0 {
-		if err := s.propose(ctx, set); err != nil {
+	if len(set.Put) > 0 {
+		res.Warnings, err = s.put(ctx, set, req.DryRun)
+		if err != nil {
 			return nil, err
 		}
 	}
 	if n == nil {
-		res.Warnings = []string{fmt.Sprintf("there is no network %s yet, so the policies wait for it: check the name in `overlayctl network ls`", file.Network)}
+		res.Warnings = append(res.Warnings,
+			fmt.Sprintf("there is no network %s yet, so the policies wait for it: check the name in `overlayctl network ls`", file.Network))
 		return res, nil
 	}
 	s.review(ctx, n, file, res)
 	return res, nil
+}
+
+// put stores policies. It warns if that raises the cluster version, in the response, which overlayctl 0.4.0 prints too.
+func (s *Service) put(ctx context.Context, set *statev1.SetPolicies, dryRun bool) (warnings []string, err error) {
+	if dryRun {
+		if version := s.Cluster.Tables().Rules(); version < policyVersion {
+			warnings = append(warnings, clusterversion.Raise{From: version, To: policyVersion}.Planned())
+		}
+		return warnings, nil
+	}
+	listening, raised := clusterversion.Listen(ctx)
+	err = s.propose(listening, set)
+	switch r := raised(); {
+	case r == nil:
+	case err != nil:
+		clusterversion.Report(ctx, *r) // an error has no warnings
+	default:
+		warnings = append(warnings, r.Done())
+	}
+	return warnings, err
 }
 
 func (s *Service) propose(ctx context.Context, set *statev1.SetPolicies) error {

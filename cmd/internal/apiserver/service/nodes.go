@@ -17,6 +17,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
+	"github.com/overlayd/overlayd/internal/clusterversion"
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
@@ -397,7 +398,10 @@ func (s *Service) down(alive map[string]bool, raft controlplane.RaftStatus) []st
 
 // rules returns the cluster version and the upgrade's progress. It queries other nodes only during an upgrade.
 func (s *Service) rules(ctx context.Context) *overlaydv1.Rules {
-	out := &overlaydv1.Rules{Version: s.cp.Tables().Rules(), Newest: s.cp.NewestRules()}
+	out := &overlaydv1.Rules{Version: s.cp.Tables().Rules(), Newest: s.cp.NewestRules(), FinishVersion: s.cp.NewestRules()}
+	if s.cp.Tables().Index() > 0 { // an empty replica does not know the version
+		out.RollbackReleases = clusterversion.Releases(out.Version)
+	}
 	if out.Version >= min(out.Newest, convert.ServiceRules) {
 		out.Newest = out.Version // version 5 waits for its first use, so no upgrade is pending
 		return out

@@ -90,6 +90,7 @@ func (p *planner) checkService(s *service) {
 
 // findWarnings lists what the migration leaves to the operator.
 func (p *planner) findWarnings() {
+	p.warnOfVersion()
 	for _, m := range p.moves {
 		if lost := lostOptions(&m.from); len(lost) > 0 {
 			p.warn("%s does not get the driver options %s.", m.to.Name, strings.Join(lost, ", "))

@@ -77,6 +77,7 @@ type inspection struct {
 
 // cluster is overlayd's side. A rollback may have to do without it.
 type cluster struct {
+	version  uint32 // 0 = unknown
 	err      error
 	nodes    []*overlaydv1.Node
 	networks []*overlaydv1.ClusterNetwork
@@ -212,6 +213,7 @@ func (m *Migration) readCluster(ctx context.Context, configs []config) (c cluste
 		return cluster{err: errors.New(api.Message(err)), policiesUnknown: true}
 	}
 	c.nodes, c.networks = nodes.Nodes, networks.Networks
+	c.version = status.Status.GetRules().GetVersion()
 	policies, err := m.Cluster.ListPolicies(ctx, &overlaydv1.ListPoliciesRequest{})
 	c.policies, c.policiesUnknown = policies.GetPolicies(), err != nil
 	for _, x := range configs {

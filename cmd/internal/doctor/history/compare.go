@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/overlayd/overlayd/internal/clusterversion"
 )
 
 const (
@@ -117,7 +119,7 @@ func (all *observations) mtu(what, subject string, was, now int) {
 	all.add(Observation{Kind: KindMTU, Severity: severity, Text: fmt.Sprintf("%s %s from %d to %d", what, verb, was, now), Subject: subject})
 }
 
-// nodes reports changes of the membership.
+// nodes reports changes of the membership and of the cluster version.
 func (all *observations) nodes(was, now *Cluster) {
 	note := func(text, subject string) {
 		all.add(Observation{Kind: KindNode, Severity: Notice, Text: text, Subject: subject})
@@ -133,6 +135,12 @@ func (all *observations) nodes(was, now *Cluster) {
 	}
 	if len(was.Nodes) == 0 || len(now.Nodes) == 0 {
 		return
+	}
+	if now.Version > was.Version {
+		all.add(Observation{
+			Kind: KindNode, Severity: Notice, Text: fmt.Sprintf("cluster version rose from %d to %d", was.Version, now.Version),
+			Detail: clusterversion.Raise{From: was.Version, To: now.Version}.Effect(),
+		})
 	}
 	first := len(*all)
 	for id, name := range now.Nodes {

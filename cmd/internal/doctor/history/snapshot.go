@@ -30,6 +30,7 @@ type Cluster struct {
 	Manager bool              // this node runs Raft, so it knows the leader
 	Leader  string            // name; "" = none
 	Term    uint64
+	Version uint32 // the cluster version
 }
 
 // Counters is the part of a snapshot that costs more to read.

@@ -3054,12 +3054,14 @@ func (x *ClusterStatus) GetTerm() uint64 {
 // Rules reports the progress of an upgrade. Nodes with different releases use a cluster version that all of them
 // support. Features of a higher version are refused until all nodes support it.
 type Rules struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Version       uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"` // active cluster version
-	Newest        uint32                 `protobuf:"varint,2,opt,name=newest,proto3" json:"newest,omitempty"`   // highest version that the local node supports
-	Missing       []*NodeRules           `protobuf:"bytes,3,rep,name=missing,proto3" json:"missing,omitempty"`  // nodes that have not confirmed support for newest, sorted by name
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Version          uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`                                          // active cluster version
+	Newest           uint32                 `protobuf:"varint,2,opt,name=newest,proto3" json:"newest,omitempty"`                                            // highest version that the local node supports; equal to version if no upgrade is pending
+	Missing          []*NodeRules           `protobuf:"bytes,3,rep,name=missing,proto3" json:"missing,omitempty"`                                           // nodes that have not confirmed support for newest, sorted by name
+	RollbackReleases []string               `protobuf:"bytes,4,rep,name=rollback_releases,json=rollbackReleases,proto3" json:"rollback_releases,omitempty"` // the earlier releases that support version, newest first, such as "0.4.0"
+	FinishVersion    uint32                 `protobuf:"varint,5,opt,name=finish_version,json=finishVersion,proto3" json:"finish_version,omitempty"`         // the version after FinishUpgrade, which may exceed newest; 0 = the daemon is older than 0.5.0
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Rules) Reset() {
@@ -3111,6 +3113,20 @@ func (x *Rules) GetMissing() []*NodeRules {
 		return x.Missing
 	}
 	return nil
+}
+
+func (x *Rules) GetRollbackReleases() []string {
+	if x != nil {
+		return x.RollbackReleases
+	}
+	return nil
+}
+
+func (x *Rules) GetFinishVersion() uint32 {
+	if x != nil {
+		return x.FinishVersion
+	}
+	return 0
 }
 
 // NodeRules is the highest cluster version that one node supports.
@@ -3773,11 +3789,13 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"\bproblems\x18\f \x03(\tR\bproblems\x12(\n" +
 	"\x05rules\x18\r \x01(\v2\x12.overlayd.v1.RulesR\x05rules\x124\n" +
 	"\tauthority\x18\x0e \x01(\v2\x16.overlayd.v1.AuthorityR\tauthority\x12\x12\n" +
-	"\x04term\x18\x0f \x01(\x04R\x04term\"k\n" +
+	"\x04term\x18\x0f \x01(\x04R\x04term\"\xbf\x01\n" +
 	"\x05Rules\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x16\n" +
 	"\x06newest\x18\x02 \x01(\rR\x06newest\x120\n" +
-	"\amissing\x18\x03 \x03(\v2\x16.overlayd.v1.NodeRulesR\amissing\"P\n" +
+	"\amissing\x18\x03 \x03(\v2\x16.overlayd.v1.NodeRulesR\amissing\x12+\n" +
+	"\x11rollback_releases\x18\x04 \x03(\tR\x10rollbackReleases\x12%\n" +
+	"\x0efinish_version\x18\x05 \x01(\rR\rfinishVersion\"P\n" +
 	"\tNodeRules\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x16\n" +

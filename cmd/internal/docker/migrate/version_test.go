@@ -1,0 +1,27 @@
+package migrate
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestPlanWarnsOfClusterVersion(t *testing.T) {
+	for _, x := range []struct {
+		version uint32
+		field   string
+		warns   bool
+	}{
+		{4, `"Labels":{"overlayd.mesh.ipv6":"true"}`, true},
+		{4, containerSpec(`"Labels":{"overlayd.policy.ingress":"api:80"}`), true},
+		{4, `"Labels":{"overlayd.mesh.ipv6":"false"}`, false},
+		{5, `"Labels":{"overlayd.mesh.ipv6":"true"}`, false},
+	} {
+		m := newModel(t)
+		m.cluster.version = x.version
+		m.addService("web", "edge", x.field)
+		text := strings.Join(plan(m.snapshot, forward).Warnings, "\n")
+		if strings.Contains(text, "web will raise the cluster version") != x.warns {
+			t.Errorf("%s at version %d: the warnings are %q", x.field, x.version, text)
+		}
+	}
+}
