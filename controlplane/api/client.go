@@ -59,7 +59,9 @@ func NewClient(socket string) *Client {
 		},
 		DisableCompression: true, // no benefit on a unix socket
 	}}
-	opts := []connect.ClientOption{connect.WithReadMaxBytes(maxAnswer), connect.WithAcceptCompression("gzip", nil, nil), clusterversion.Relay()}
+	opts := []connect.ClientOption{
+		connect.WithReadMaxBytes(maxAnswer), connect.WithAcceptCompression("gzip", nil, nil), clusterversion.Relay(),
+	}
 	return &Client{
 		NodeServiceClient:    overlaydv1connect.NewNodeServiceClient(hc, "http://overlayd", opts...),
 		ClusterServiceClient: overlaydv1connect.NewClusterServiceClient(hc, "http://overlayd", opts...),

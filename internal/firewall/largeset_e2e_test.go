@@ -32,7 +32,8 @@ func TestLargeSets(t *testing.T) {
 			"ip saddr . udp dport @s drop", "192.0.2.2", "192.0.2.16 192.0.2.33",
 		},
 		"verdicts with a catch-all": {
-			"map s { type ipv4_addr : verdict", v4 + " : drop", "192.0.2.2 : accept, * : drop", "ip saddr vmap @s", "10.0.0.1 192.0.2.3", "192.0.2.2",
+			"map s { type ipv4_addr : verdict", v4 + " : drop", "192.0.2.2 : accept, * : drop", "ip saddr vmap @s",
+			"10.0.0.1 192.0.2.3", "192.0.2.2",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
