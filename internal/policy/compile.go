@@ -57,7 +57,13 @@ func (f *Filter) Enforces(s *Isolated) bool {
 
 // Compile returns the filter for the local subjects, or nil if none is isolated. It reads only the rules of policies that select one.
 func Compile(w *World) *Filter {
-	c := &compiler{index: newIndex(w), Filter: Filter{
+	filter, _ := compile(w)
+	return filter
+}
+
+// compile also returns what each set stands for.
+func compile(w *World) (*Filter, map[string]setSource) {
+	c := &compiler{index: newIndex(w), sources: map[string]setSource{}, Filter: Filter{
 		Classes: map[string]Class{}, Lists: map[string]List{}, Sets: map[string][]netip.Addr{}, Named: map[string][]netip.AddrPort{},
 	}}
 	selecting := map[*Subject][]*Policy{}
@@ -78,15 +84,16 @@ func Compile(w *World) *Filter {
 		}
 	}
 	if len(c.Isolated) == 0 {
-		return nil
+		return nil, nil
 	}
-	return &c.Filter
+	return &c.Filter, c.sources
 }
 
 type compiler struct {
 	Filter
 	*index
 	listKeys map[listOf]string
+	sources  map[string]setSource
 }
 
 type listOf struct {
@@ -164,7 +171,7 @@ func (c *compiler) set(group string, p *Peer) string {
 			}
 		}
 	}
-	c.Sets[k] = addresses
+	c.Sets[k], c.sources[k] = addresses, setSource{peer: p, group: group}
 	return k
 }
 
@@ -184,7 +191,7 @@ func (c *compiler) named(p Port, d Direction) string {
 			}
 		}
 	}
-	c.Named[k] = all
+	c.Named[k], c.sources[k] = all, setSource{port: p, localOnly: d == Ingress}
 	return k
 }
 
