@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"maps"
+	"reflect"
 	"slices"
 
 	"github.com/google/nftables"
@@ -232,7 +233,16 @@ func (tx *transaction) set(s Set) {
 		tx.deleteSet(s.Name)
 		old, exists = nil, false
 	}
-	if exists && (s.Elements == nil || maps.Equal(old, s.Elements)) {
+	if exists && s.Elements == nil {
+		return
+	}
+	if exists && sameMap(old, s.Elements) {
+		tx.editSet(s)
+		return
+	}
+	s.edits.reset() // the comparison finds them
+	if exists && maps.Equal(old, s.Elements) {
+		tx.have.sets[s.Name] = s.Elements // which spares the next comparison
 		return
 	}
 	tx.elements(deleteReferences, tx.conn.SetDeleteElements, s, old, s.Elements)
@@ -242,6 +252,19 @@ func (tx *transaction) set(s Set) {
 			tx.addSet(&s.Set, nil)
 		}
 	})
+}
+
+func sameMap(a, b map[string]string) bool {
+	return reflect.ValueOf(a).UnsafePointer() == reflect.ValueOf(b).UnsafePointer()
+}
+
+// editSet sends the edits of a set. If the transaction fails, the next one reads the set and compares it.
+func (tx *transaction) editSet(s Set) {
+	if s.edits != nil {
+		tx.elements(deleteReferences, tx.conn.SetDeleteElements, s, s.edits.deleted, nil)
+		tx.elements(addReferences, tx.conn.SetAddElements, s, s.edits.added, nil)
+		s.edits.reset()
+	}
 }
 
 // elements sends the elements of one version of a set that the other lacks.

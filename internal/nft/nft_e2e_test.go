@@ -21,7 +21,7 @@ func TestConflictingObjects(t *testing.T) {
 	linktest.NFT(t, "table inet ours { counter n { packets 5 bytes 500; }; chain c { counter; }; set s { type ipv6_addr; elements = { ::1 }; }; }")
 	table, want := open(t), commented("a")
 	want.Chains[0].Chain = BaseChain("c", nftables.ChainTypeFilter, nftables.ChainHookForward, nftables.ChainPriorityFilter)
-	want.Sets = []Set{{nftables.Set{Name: "s", KeyType: nftables.TypeIPAddr}, map[string]string{"\xc0\x00\x02\x01": ""}}}
+	want.Sets = []Set{{Set: nftables.Set{Name: "s", KeyType: nftables.TypeIPAddr}, Elements: map[string]string{"\xc0\x00\x02\x01": ""}}}
 	_, err := table.Apply(want)
 	linktest.Must(t, err)
 	counts, err := table.Counters()

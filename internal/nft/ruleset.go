@@ -44,7 +44,42 @@ func BaseChain(name string, kind nftables.ChainType, hook *nftables.ChainHook, p
 type Set struct {
 	nftables.Set // without Table and ID
 	// Elements maps each key to its value, to the chain that it jumps to, or to "" in a plain set. nil = rules fill the set.
+	// A Table keeps the map, so only Edit may modify it after an Apply.
 	Elements map[string]string
+
+	edits *edits // since the last Apply, which gets a copy of the Set
+}
+
+type edits struct{ added, deleted map[string]string }
+
+func (e *edits) reset() {
+	if e != nil {
+		e.added, e.deleted = map[string]string{}, map[string]string{}
+	}
+}
+
+// Edit adds or deletes an element of a plain set. The next Apply sends the edits without comparing all elements. Only one Table may
+// apply such a set.
+func (s *Set) Edit(key string, present bool) {
+	if _, has := s.Elements[key]; has == present {
+		return
+	}
+	if s.edits == nil {
+		s.edits = new(edits)
+		s.edits.reset()
+	}
+	same, opposite := s.edits.added, s.edits.deleted
+	if present {
+		s.Elements[key] = ""
+	} else {
+		delete(s.Elements, key)
+		same, opposite = opposite, same
+	}
+	if _, undoes := opposite[key]; undoes {
+		delete(opposite, key)
+	} else {
+		same[key] = ""
+	}
 }
 
 // Rules collects the rules of a chain.

@@ -127,6 +127,18 @@ func (t *Table) Apply(want *Ruleset) (Change, error) {
 	return change, err
 }
 
+// ApplySets is Apply for some sets of the last Ruleset. It returns false if the caller has to apply the whole Ruleset, because the
+// transaction has failed or another program has changed the table.
+func (t *Table) ApplySets(sets []Set) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if err := t.refresh(); err != nil || t.reread {
+		return false
+	}
+	_, err := t.apply(&Ruleset{Sets: sets, Keep: func(string) bool { return true }}, false)
+	return err == nil && !t.reread
+}
+
 func (t *Table) apply(want *Ruleset, replace bool) (Change, error) {
 	if err := t.refresh(); err != nil {
 		return Unchanged, err

@@ -210,11 +210,15 @@ func (b *builder) sets(f family) {
 		set := nft.Set{Set: concatSet(f.name("named_"+key), f.kind(), nftables.TypeInetService), Elements: map[string]string{}}
 		for _, p := range b.filter.Named[key] {
 			if f.has(p.Addr()) {
-				set.Elements[string(slices.Concat(p.Addr().AsSlice(), nft.U16(p.Port()), []byte{0, 0}))] = ""
+				set.Elements[namedElement(p)] = ""
 			}
 		}
 		b.Sets = append(b.Sets, set)
 	}
+}
+
+func namedElement(p netip.AddrPort) string {
+	return string(slices.Concat(p.Addr().AsSlice(), nft.U16(p.Port()), []byte{0, 0}))
 }
 
 // refuse returns the chain for the packets that no policy allows.
