@@ -147,7 +147,7 @@ func (m *member) networkID(name string) string {
 func (m *member) Run(ctx context.Context, dog *watchdog.Watchdog, ready func()) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return m.cp.Run(ctx) })
-	_ = m.policies.Pods.Reload() // it reports a failure as a problem
+	_, _ = m.policies.Pods.Reload() // it reports a failure as a problem
 	m.agent.Restore(ready)
 	if m.balancer != nil {
 		m.balancer.Restore()

@@ -88,11 +88,18 @@ func (e *enforcer) admit(ctx context.Context, req *overlaydv1.AdmitPodRequest, c
 	}
 	o, _, _ := e.pods.pods.GetByKey(req.Name)
 	pod, _ := o.(*netpol.Pod)
-	if pod == nil || !pod.Is(req.Uid) {
+	if pod == nil || !pod.Is(req.Uid) || pod.Node != e.kube.node { // the cache may have it from before it was scheduled
 		return nil, errStale
 	}
-	if _, known, _ := e.pods.namespaces.GetByKey(pod.Namespace); !known {
+	namespace, known, _ := e.pods.namespaces.GetByKey(pod.Namespace)
+	if !known {
 		return nil, errStale
+	}
+	// A cache has an object a moment before it reports the change.
+	e.pods.pods.changed.add(pod)
+	e.pods.namespaces.changed.add(namespace)
+	for _, p := range current {
+		e.kube.policies.changed.add(p)
 	}
 	e.claims.Add(string(pod.UID), addresses, pod.Addresses)
 	if err := e.pass(ctx); errors.Is(err, errWaiting) {

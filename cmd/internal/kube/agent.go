@@ -112,12 +112,13 @@ func (a *agent) run(ctx context.Context) error {
 	}
 	network := &podNetwork{kube: c, daemon: daemon, log: log}
 	policies := &enforcer{kube: c, daemon: daemon, problems: p, file: netpolicy.PodFile(daemonSocket), gate: network.setGate}
+	policies.otherCNI = func() bool { return otherCNIOwns(confDir, c.self()) }
 	g.Go(func() error { return serveDaemon(ctx, &workloads{kube: c}, p, policies) })
 	prepared := cache.WaitForCacheSync(ctx.Done(), a.prepared)
 	if !prepared {
 		return g.Wait()
 	}
-	v.policy = choosePolicyMode(v.policy, c.node, c.cachedNodes())
+	v.policy = choosePolicyMode(v.policy, c.node, c.cachedNodes(), comesFromFlannel(networkTraces(confDir, c.cachedNodes())))
 	log.Info("network policy", "mode", v.policy)
 	g.Go(func() error { policies.run(ctx, v.policy); return nil })
 	j := &joiner{kube: c, daemon: daemon, variables: v, log: log}

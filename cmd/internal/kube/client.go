@@ -40,6 +40,7 @@ type client struct {
 type watched struct {
 	cache.Store
 	cache.Controller
+	changed *changedKeys // nil unless newWatched got a function
 }
 
 func newClient(config *rest.Config, namespace, node string, p *problems) (*client, error) {
@@ -67,7 +68,7 @@ func newClient(config *rest.Config, namespace, node string, p *problems) (*clien
 		return opened
 	}
 	c.core, c.discovery, c.networking = open("/api", corev1.SchemeGroupVersion), open("/apis", discoveryv1.SchemeGroupVersion), open("/apis", networkingv1.SchemeGroupVersion)
-	c.nodes = newWatched(c.core, "nodes", "", fields.Everything(), new(corev1.Node), p, nil)
+	c.nodes = newWatched(c.core, "nodes", "", fields.Everything(), new(corev1.Node), p, c.policyChanged.Notify)
 	c.secrets = newWatched(c.core, "secrets", namespace, fields.OneTermEqualSelector("metadata.name", secretName), new(corev1.Secret), p, nil)
 	c.policies = newWatched(c.networking, "networkpolicies", "", fields.Everything(), new(networkingv1.NetworkPolicy), p, c.policyChanged.Notify)
 	return c, err
@@ -77,10 +78,15 @@ func newClient(config *rest.Config, namespace, node string, p *problems) (*clien
 func newWatched(c *rest.RESTClient, resource, namespace string, selector fields.Selector, kind runtime.Object, p *problems, changed func()) (w watched) {
 	var handler cache.ResourceEventHandlerFuncs
 	if changed != nil {
-		handler.AddFunc, handler.DeleteFunc = func(any) { changed() }, func(any) { changed() }
+		keys := new(changedKeys)
+		note := func(object any) {
+			keys.add(object)
+			changed()
+		}
+		w.changed, handler.AddFunc, handler.DeleteFunc = keys, note, note
 		handler.UpdateFunc = func(old, now any) {
 			if !reflect.DeepEqual(old, now) {
-				changed()
+				note(now)
 			}
 		}
 	}

@@ -20,7 +20,8 @@
 //	forward.go    asks package forward to accept the pods
 //	problems.go   log lines and Events
 //	doctor.go     doctor's findings as Events
-//	policy.go     passes NetworkPolicies to the daemon, by package netpol
+//	policy.go     passes NetworkPolicies to the daemon, by package netpol; policy_*.go have its watches, the announcement of
+//	              starting pods, and the signs of another pod network
 //	admit.go      holds a new pod until its rules are in place
 //	policymode.go whether they are enforced, and the problems if not
 //	workloads.go  answers the daemon's questions about pods and Services

@@ -1,17 +1,11 @@
 package kube
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"reflect"
-	"slices"
+	"net/netip"
 	"sync"
 	"time"
-
-	corev1 "k8s.io/api/core/v1"
-	networkingv1 "k8s.io/api/networking/v1"
-	"k8s.io/apimachinery/pkg/fields"
 
 	"github.com/overlayd/overlayd/cmd/internal/cni/cniconf"
 	"github.com/overlayd/overlayd/cmd/internal/kube/netpol"
@@ -23,10 +17,10 @@ import (
 )
 
 const (
-	// A pass rests as long as it took, up to longestRest. So constant changes in a large cluster cost half a core at most.
-	longestRest = 300 * time.Millisecond
-	// lingerCheck is the interval of passes while a deleted pod still has its address.
-	lingerCheck = time.Second
+	// passPause follows each pass, so that the changes of a busy cluster share a transaction. A new pod of this node does not wait for it.
+	passPause = 50 * time.Millisecond
+	// checkEvery is the interval for what causes no event: leases, another pod network, and a replaced daemon.
+	checkEvery = time.Second
 )
 
 // enforcer passes the NetworkPolicies to the daemon. It watches Pods and Namespaces only while there are policies.
@@ -36,65 +30,65 @@ type enforcer struct {
 	problems *problems
 	file     string
 	gate     func(cniconf.PolicyGate) error // makes new pods wait for AdmitPod
+	otherCNI func() bool                    // see otherCNIOwns
 
-	mu      sync.Mutex // held during a pass
-	mode    policyMode // "" until run
-	pods    *podWatch  // nil while no policy needs it
-	claims  netpol.Claims
-	written *policy.World
-	loaded  bool // the daemon has confirmed written
-	lingers bool // written has a deleted pod
-}
-
-// podWatch has the caches of all Pods and Namespaces.
-type podWatch struct {
-	pods, namespaces watched
-	stop             func()
-}
-
-func (e *enforcer) watchPods(ctx context.Context) *podWatch {
-	ctx, cancel := context.WithCancel(ctx)
-	c, running := e.kube, new(sync.WaitGroup)
-	w := &podWatch{
-		pods:       newWatched(c.core, "pods", "", fields.Everything(), new(corev1.Pod), e.problems, c.policyChanged.Notify),
-		namespaces: newWatched(c.core, "namespaces", "", fields.Everything(), new(corev1.Namespace), e.problems, c.policyChanged.Notify),
-	}
-	running.Go(func() { w.pods.RunWithContext(ctx) })
-	running.Go(func() { w.namespaces.RunWithContext(ctx) })
-	w.stop = func() {
-		cancel()
-		running.Wait()
-		e.problems.set("watch pods", nil)
-		e.problems.set("watch namespaces", nil)
-	}
-	return w
+	mu        sync.Mutex // held during a pass
+	mode      policyMode // "" outside run
+	pods      *podWatch  // nil while no policy needs it
+	claims    netpol.Claims
+	writer    *netpolicy.PodWriter
+	announcer *announcer
 }
 
 // run follows the API until ctx ends. The rules stay afterwards.
 func (e *enforcer) run(ctx context.Context, mode policyMode) {
-	former, _ := netpolicy.ReadPods(e.file) // a damaged file is replaced
-	e.mu.Lock()
-	e.mode, e.claims, e.written = mode, netpol.ClaimsOf(former), former
-	e.mu.Unlock()
+	e.start(mode)
+	defer e.stop()
+	var announcing sync.WaitGroup
+	defer announcing.Wait()
+	announcing.Go(func() { e.announcer.run(ctx, e.kube, e.problems) })
+
 	retry := loop.Backoff{Min: 50 * time.Millisecond, Max: time.Second}
 	loop.Run(ctx, e.kube.policyChanged, func() time.Duration {
 		begin := time.Now()
 		e.mu.Lock()
 		e.follow(ctx)
 		err := e.pass(ctx)
-		lingers := e.lingers
 		e.mu.Unlock()
 		if ctx.Err() == nil {
 			e.problems.set("policy", err)
 		}
-		if loop.Sleep(ctx, min(time.Since(begin), longestRest)); err != nil {
+		if err != nil {
+			loop.Sleep(ctx, min(max(time.Since(begin), passPause), retry.Max)) // a pass that fails writes all pods
 			return retry.Fail(time.Now())
 		}
-		if retry.Reset(); lingers {
-			return lingerCheck
-		}
-		return loop.Idle
+		loop.Sleep(ctx, passPause)
+		retry.Reset()
+		return checkEvery
 	})
+}
+
+// start takes over from an earlier process.
+func (e *enforcer) start(mode policyMode) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	announced := netpol.Announced(e.kube.self())
+	e.mode, e.writer, e.announcer = mode, netpolicy.NewPodWriter(e.file), newAnnouncer(announced, time.Now())
+	e.claims = netpol.ClaimsOf(e.writer.State(), announced)
+}
+
+// stop leaves the files to the next agent. A late AdmitPod does not write them any more.
+func (e *enforcer) stop() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.mode = ""
+	if err := e.writer.Close(); err != nil {
+		e.problems.log.Warn("cannot save all pods for a rollback; release 0.4.0 would deny other nodes' pods until its agent runs", "error", err)
+	}
+	if e.pods != nil {
+		e.pods.stop()
+	}
+	e.problems.set("policy", nil)
 }
 
 func (e *enforcer) needed() bool { return e.mode != policyOff && len(e.kube.policies.ListKeys()) > 0 }
@@ -114,52 +108,39 @@ func (e *enforcer) pass(ctx context.Context) error {
 	if e.mode == "" || e.mode != policyOff && !e.kube.policies.HasSynced() {
 		return errWaiting
 	}
-	w, needed := new(policy.World), e.needed()
+	needed := e.needed()
 	gated := e.gate(e.mode.gate(needed))
-	if needed {
-		if e.pods == nil || !e.pods.pods.HasSynced() || !e.pods.namespaces.HasSynced() {
-			return errors.Join(gated, errWaiting)
-		}
-		w = e.world()
+	var change policy.Change
+	switch {
+	case !needed:
+		change = e.removeAll()
+	case !e.pods.synced():
+		return errors.Join(gated, errWaiting)
+	default:
+		e.pods.update(e.kube, e.writer.State(), e.mode == policyAudit)
+		change = e.pods.cluster.Change(netpol.Host{Claims: e.claims, Leased: leased, Shared: e.otherCNI()})
+		e.announcer.set(e.claims, e.pods.cluster.Starting, time.Now())
 	}
-	e.lingers = needed && netpol.Linger(w, e.written, leased)
-	if !reflect.DeepEqual(w, e.written) {
-		if err := netpolicy.WritePods(e.file, w); err != nil {
-			return err
-		}
-		e.written, e.loaded = w, false
-	}
-	if !e.loaded {
-		ctx, cancel := context.WithTimeout(ctx, stepTime)
-		defer cancel()
-		if _, err := e.daemon.ReloadPodPolicies(ctx, new(overlaydv1.ReloadPodPoliciesRequest)); err != nil {
-			return daemonProblem("enforce the NetworkPolicies", err)
-		}
-		e.loaded = true
+	if err := e.writer.Commit(change, func() (uint64, error) { return e.reload(ctx) }); err != nil {
+		return err
 	}
 	return gated
 }
 
-func (e *enforcer) world() *policy.World {
-	w := &policy.World{Groups: map[string]policy.Labels{}}
-	for _, o := range e.kube.policies.List() {
-		w.Policies = append(w.Policies, netpol.Policy(o.(*networkingv1.NetworkPolicy), e.mode == policyAudit))
+// removeAll returns the change to an empty state. The next policy starts with all objects.
+func (e *enforcer) removeAll() policy.Change {
+	if e.pods != nil {
+		e.pods.cluster = nil
 	}
-	slices.SortFunc(w.Policies, func(a, b policy.Policy) int {
-		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Name, b.Name))
-	})
-	var pods []*netpol.Pod
-	for _, o := range e.pods.pods.List() {
-		p := o.(*netpol.Pod)
-		if w.Groups[p.Namespace] == nil { // a pod counts only with the labels of its namespace, which may arrive later
-			namespace, known, _ := e.pods.namespaces.GetByKey(p.Namespace)
-			if !known {
-				continue
-			}
-			w.Groups[p.Namespace] = namespace.(*corev1.Namespace).Labels
-		}
-		pods = append(pods, p)
-	}
-	w.Subjects = netpol.Subjects(pods, e.claims, e.kube.node)
-	return w
+	e.kube.policies.changed.take()
+	e.kube.nodes.changed.take()
+	e.announcer.set(nil, nil, time.Now())
+	return netpol.NewCluster(e.kube.node, e.writer.State()).Change(netpol.Host{Leased: func(netip.Addr) bool { return false }})
+}
+
+func (e *enforcer) reload(ctx context.Context) (revision uint64, err error) {
+	ctx, cancel := context.WithTimeout(ctx, stepTime)
+	defer cancel()
+	res, err := e.daemon.ReloadPodPolicies(ctx, new(overlaydv1.ReloadPodPoliciesRequest))
+	return res.GetRevision(), daemonProblem("enforce the NetworkPolicies", err)
 }

@@ -41,8 +41,8 @@ func (m policyMode) gate(havePolicies bool) cniconf.PolicyGate {
 }
 
 // choosePolicyMode returns the mode for the life of this process. Without the variable, a node keeps its mode, and a new node takes
-// that of the others. Policies had no effect before release 0.4.0, so its upgrade must not begin to deny.
-func choosePolicyMode(variable policyMode, node string, nodes []*corev1.Node) policyMode {
+// that of the others. Policies had no effect before release 0.4.0 and have none on Flannel, so a move from there must not begin to deny.
+func choosePolicyMode(variable policyMode, node string, nodes []*corev1.Node, fromFlannel bool) policyMode {
 	if variable != "" {
 		return variable
 	}
@@ -56,7 +56,7 @@ func choosePolicyMode(variable policyMode, node string, nodes []*corev1.Node) po
 	if i := slices.IndexFunc(policyModes, func(m policyMode) bool { return found[m] }); i >= 0 {
 		return policyModes[i]
 	}
-	if len(byMember(nodes)) > 0 {
+	if fromFlannel || len(byMember(nodes)) > 0 {
 		return policyAudit
 	}
 	return policyEnforce
@@ -94,7 +94,9 @@ func (p *policyCheck) reconcile(context.Context) error {
 	}
 	text, remedy := "nothing enforces them", "run `kubectl -n "+p.kube.namespace+" set env daemonset/overlayd -c agent "+policyVariable+"=enforce`"
 	var unaudited error
-	if p.mode == policyAudit {
+	if p.mode == policyAudit && otherCNIOwns(confDir, p.kube.self()) {
+		remedy = "move the node to overlayd, which then audits them"
+	} else if p.mode == policyAudit {
 		unaudited = tooOld(p.kube.cachedNodes())
 		text, remedy = "overlayd only audits them", "see what they would deny with `overlayctl policy denials --cluster`, and then "+remedy
 	}

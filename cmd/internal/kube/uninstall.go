@@ -42,7 +42,7 @@ func Uninstall(ctx context.Context, log *slog.Logger) error {
 		err = errors.Join(err, removePlugins(dir))
 	}
 	err = errors.Join(err, removeHostPorts(ctx, portmap), os.RemoveAll(agentLock))
-	if err := errors.Join(err, os.RemoveAll(netpolicy.PodFile(daemonSocket)), forward.Remove(ctx, nodeRoot), closeSubnets(nil), removeShapers(devices)); err != nil {
+	if err := errors.Join(err, netpolicy.RemovePods(netpolicy.PodFile(daemonSocket)), forward.Remove(ctx, nodeRoot), closeSubnets(nil), removeShapers(devices)); err != nil {
 		return err
 	}
 	log.Info("removed overlayd from this node")

@@ -12,6 +12,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/kube/netpol"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
@@ -47,12 +48,15 @@ func (w *workloads) ListWorkloads(ctx context.Context, req *overlaydv1.ListWorkl
 
 func (w *workloads) list(ctx context.Context, namespace string) (*overlaydv1.ListWorkloadsResponse, error) {
 	res, slices := new(overlaydv1.ListWorkloadsResponse), map[string][]*discoveryv1.EndpointSlice{}
+	starting := map[string]netpol.Claims{}
+	for _, n := range w.kube.cachedNodes() {
+		starting[n.Name] = netpol.Announced(n)
+	}
 	return res, cmp.Or(
 		each(ctx, w.kube.core, "pods", namespace, func(p *corev1.Pod) {
 			pod := &overlaydv1.Pod{Name: p.Namespace + "/" + p.Name}
-			for _, ip := range p.Status.PodIPs {
-				pod.Ips = append(pod.Ips, ip.IP)
-			}
+			ips, _ := starting[p.Spec.NodeName].AddressesOf(netpol.Trim(p))
+			pod.Ips = convert.Texts(ips)
 			if len(pod.Ips) > 0 && p.Status.Phase != corev1.PodSucceeded && p.Status.Phase != corev1.PodFailed {
 				res.Pods = append(res.Pods, pod)
 			}

@@ -1,54 +1,14 @@
 package netpolicy
 
 import (
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
-	"os"
-	"path/filepath"
 	"sync"
 
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/internal/policy"
 )
-
-// PodFile returns the path of the file with the policy.World of Kubernetes, given that of the daemon's socket. Like the pods, the file
-// outlasts both programs but not a reboot. A new format needs a new name.
-func PodFile(socket string) string { return filepath.Join(filepath.Dir(socket), "pod-policy-1.json") }
-
-// WritePods replaces the file.
-func WritePods(file string, w *policy.World) error {
-	b, err := json.Marshal(w)
-	if err == nil {
-		err = os.WriteFile(file+".new", b, 0o600)
-	}
-	if err == nil {
-		err = os.Rename(file+".new", file)
-	}
-	if err != nil {
-		return fmt.Errorf("passing the NetworkPolicies to the daemon: %w", err)
-	}
-	return nil
-}
-
-// ReadPods returns nil if there is no file.
-func ReadPods(file string) (*policy.World, error) {
-	b, err := os.ReadFile(file)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	w := new(policy.World)
-	if err == nil {
-		err = json.Unmarshal(b, w)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("reading the NetworkPolicies from %s: %w", file, err)
-	}
-	return w, nil
-}
 
 var podsCheck = &health.Check{
 	Level: slog.LevelWarn, Message: "cannot update the rules of NetworkPolicies; will retry", Resolved: "updated the rules of NetworkPolicies",
@@ -63,21 +23,60 @@ type Pods struct {
 	Rules  *ruleset.Applier // nil: the daemon leaves the host's network alone
 	Health *health.Tracker
 
-	mu    sync.Mutex
-	world *policy.World
+	mu       sync.Mutex
+	compiled *policy.Incremental // what is in force; nil at first, and after a failure
+	read     position            // of compiled
+	world    *policy.World       // what is in force; nil = it has to be copied from compiled
 }
 
-// Reload makes the kernel enforce the file. Without one, the rules of an earlier process stay.
-func (p *Pods) Reload() error {
+// Reload makes the kernel enforce the file, and returns its revision, or 0. If the file is missing or damaged, the rules stay.
+func (p *Pods) Reload() (revision uint64, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	w, err := ReadPods(p.File)
-	if w != nil && p.Rules != nil {
-		if err = p.Rules.SetPods(policy.Compile(w), policy.Released(p.world, w)); err == nil {
-			p.world = w
-		}
+	defer func() { p.Health.Set(podsCheck, "", err) }()
+	u, err := readPods(p.File, p.read)
+	if err != nil {
+		return 0, fmt.Errorf("reading the NetworkPolicies from %s: %w", p.File, err)
 	}
-	p.Health.Set(podsCheck, "", err)
+	if u == nil || p.Rules == nil {
+		return 0, nil
+	}
+	if u.world != nil {
+		err = p.replace(u.state())
+	} else if len(u.changes) > 0 {
+		err = p.change(u.changes)
+	}
+	if err != nil {
+		p.compiled, p.read = nil, position{}
+		return 0, err
+	}
+	p.read = u.next
+	return p.read.revision, nil
+}
+
+// replace takes one transaction, so the kernel never has the older states of a journal.
+func (p *Pods) replace(s *policy.State) error {
+	before, after := p.inForce(), s.World()
+	u := policy.Update{Reset: true}
+	if before != nil {
+		u.Released, u.Assigned = policy.Released(before, after), policy.Released(after, before)
+	}
+	p.compiled = policy.NewIncremental(s)
+	if err := p.Rules.SetPods(p.compiled, u); err != nil {
+		return err
+	}
+	p.world = after
+	return nil
+}
+
+func (p *Pods) change(changes []policy.Change) error {
+	u, undo := p.compiled.Apply(changes...)
+	p.world = nil
+	err := p.Rules.SetPods(p.compiled, u)
+	if err != nil {
+		p.compiled.Apply(undo...)
+		p.world = p.compiled.World()
+	}
 	return err
 }
 
@@ -85,5 +84,12 @@ func (p *Pods) Reload() error {
 func (p *Pods) World() *policy.World {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	return p.inForce()
+}
+
+func (p *Pods) inForce() *policy.World {
+	if p.world == nil && p.compiled != nil {
+		p.world = p.compiled.World()
+	}
 	return p.world
 }

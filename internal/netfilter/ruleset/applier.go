@@ -5,7 +5,6 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
-	"net/netip"
 	"reflect"
 	"slices"
 	"sync"
@@ -42,6 +41,7 @@ type Applier struct {
 	spec    Spec       // without Networks
 	bridged []Network
 	routed  map[uint32]*Network
+	pods    enforce.Incremental // it owns spec.Pods
 	// known has the parts that were set. With pruned, all routed parts are known except those that it lists as false.
 	known  map[part]bool
 	pruned bool
@@ -126,15 +126,28 @@ func (a *Applier) SetUnderlay(u Underlay) error {
 	return a.err(underlayPart)
 }
 
-// SetPods sets the network policy of Kubernetes. The connections of released addresses are forgotten in the background.
-func (a *Applier) SetPods(f *policy.Filter, released []netip.Addr) error {
-	rules := enforce.Routed(f)
+// SetPods sets the network policy of Kubernetes. u says how it has changed since the last call. The connections of released addresses
+// are forgotten in the background.
+func (a *Applier) SetPods(c *policy.Incremental, u policy.Update) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.spec.Pods = rules; f != nil {
-		defer a.flows.release(released)
+	var edited []nft.Set
+	a.spec.Pods, edited = a.pods.Update(c, u)
+	if c.Filter() == nil {
+		u.Released = nil
 	}
-	return a.set(policyPart, false)
+	defer a.flows.release(u.Released, u.Assigned)
+	if u.Reset || u.Rules || a.err(policyPart) != nil {
+		return a.set(policyPart, false)
+	}
+	if len(edited) == 0 {
+		return nil
+	}
+	written := a.table.writeSets(edited)
+	if !written {
+		return a.set(policyPart, false)
+	}
+	return nil
 }
 
 // update sets a field of the Spec, unless it has that value.

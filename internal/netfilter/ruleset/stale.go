@@ -55,6 +55,7 @@ type changes struct {
 	ports    map[port]bool       // published, unpublished or moved
 	gone     map[netip.Addr]bool // addresses of detached containers, which the next container may get
 	released map[netip.Addr]bool // addresses of pods on any host, whose successors must not inherit what network policy has allowed
+	reused   bool                // one of released has a successor
 	services map[uint32]*serviceChange
 }
 

@@ -19,6 +19,9 @@ import (
 // sweepAgain is the pause after a sweep that has failed.
 const sweepAgain = 5 * time.Second
 
+// Pods of a large cluster end all the time. So a sweep that is not urgent waits restFactor times as long as the last one took.
+const restFactor, longestRest = 100, 30 * time.Second
+
 var cannotSweep = &health.Check{Level: slog.LevelWarn, Once: true, Message: "cannot delete stale conntrack entries; UDP flows may miss their container; will retry"}
 
 // sweeper deletes stale entries in the background. One dump of the table serves all updates since the last one.
@@ -28,18 +31,20 @@ type sweeper struct {
 	open    context.Context // ends with close
 	cancel  context.CancelFunc
 	workers sync.WaitGroup
+	hurry   loop.Signal // ends a rest
 
-	mu       sync.Mutex
-	networks []Network // as in the rules
-	services map[uint32]*balance.Services
-	pending  changes
-	running  bool
-	sweeps   int
+	mu        sync.Mutex
+	networks  []Network // as in the rules
+	services  map[uint32]*balance.Services
+	pending   changes
+	running   bool
+	sweeps    int
+	restUntil time.Time
 }
 
 // newSweeper returns a sweeper that knows no rules yet. Close it after use.
 func newSweeper(log *slog.Logger) *sweeper {
-	s := &sweeper{log: log, health: health.New(log), pending: noChanges()}
+	s := &sweeper{log: log, health: health.New(log), hurry: loop.NewSignal(), pending: noChanges()}
 	s.open, s.cancel = context.WithCancel(context.Background())
 	return s
 }
@@ -48,8 +53,11 @@ func noChanges() changes {
 	return changes{ports: map[port]bool{}, gone: map[netip.Addr]bool{}, released: map[netip.Addr]bool{}, services: map[uint32]*serviceChange{}}
 }
 
-func (c changes) none() bool {
-	return !c.gap && len(c.ports) == 0 && len(c.gone) == 0 && len(c.released) == 0 && len(c.services) == 0
+func (c changes) none() bool { return !c.urgent() && len(c.released) == 0 }
+
+// urgent is false for a released address, until it has a new pod.
+func (c changes) urgent() bool {
+	return c.gap || c.reused || len(c.ports)+len(c.gone)+len(c.services) > 0
 }
 
 // update records that the rules for networks are installed, and returns without waiting for the sweep. gap means that
@@ -83,12 +91,15 @@ func (s *sweeper) updateServices(services map[uint32]*balance.Services, gap bool
 	s.start()
 }
 
-// release records that addresses have lost their pods.
-func (s *sweeper) release(addresses []netip.Addr) {
+// release records that addresses have lost their pods, and that others have got one.
+func (s *sweeper) release(released, assigned []netip.Addr) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, a := range addresses {
+	for _, a := range released {
 		s.pending.released[a] = true
+	}
+	for _, a := range assigned {
+		s.pending.reused = s.pending.reused || s.pending.released[a]
 	}
 	s.start()
 }
@@ -104,6 +115,9 @@ func (c *changes) noteServices(vni uint32, old, now *balance.Services) {
 }
 
 func (s *sweeper) start() {
+	if s.pending.urgent() {
+		s.hurry.Notify()
+	}
 	if !s.running && !s.pending.none() {
 		s.running = true
 		s.workers.Go(s.run)
@@ -151,11 +165,21 @@ func (s *sweeper) run() {
 			s.mu.Unlock()
 			return
 		}
+		rest := time.Until(s.restUntil)
+		if rest > 0 && !c.urgent() && s.open.Err() == nil {
+			s.mu.Unlock()
+			loop.Wait(s.open, s.hurry, rest)
+			continue
+		}
 		s.pending = noChanges()
 		s.sweeps++
 		s.mu.Unlock()
 
+		begin := time.Now()
 		err := s.sweep(c, networks)
+		s.mu.Lock()
+		s.restUntil = time.Now().Add(min(restFactor*time.Since(begin), longestRest))
+		s.mu.Unlock()
 		if s.health.Set(cannotSweep, "", err); err == nil {
 			continue
 		}

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -105,4 +106,30 @@ func TestSweep(t *testing.T) {
 	update("publish", false, 1, plain(udp, "192.0.2.9:3", "192.0.2.1:9000"))
 	n.Containers, n.Published = nil, nil
 	update("detach", false, 1, outbound)
+}
+
+// Released addresses share a dump, which is due when one gets a new pod, or when the daemon stops.
+func TestReleasedAddressesShareASweep(t *testing.T) {
+	if !linktest.Alone(t) {
+		return
+	}
+	s := newSweeper(slog.New(slog.DiscardHandler))
+	pod := func(i byte) []netip.Addr { return []netip.Addr{netip.AddrFrom4([4]byte{192, 0, 2, i})} }
+	for round, due := range []func(){func() { s.release(nil, pod(1)) }, s.cancel} {
+		s.restUntil = time.Now().Add(time.Hour)
+		for i := range byte(50) {
+			from := netip.AddrPortFrom(pod(i)[0], 1).String()
+			track(t, unix.IPPROTO_UDP, from, "198.51.100.1:53", from, "198.51.100.1:53")
+			s.release(pod(i), pod(100+i))
+		}
+		due()
+		linktest.Await(t, "empty table", func() bool {
+			left, err := ctflow.Sample(1)
+			return err == nil && len(left) == 0
+		})
+		s.workers.Wait()
+		if s.sweeps != round+1 {
+			t.Fatalf("%d dumps after round %d", s.sweeps, round)
+		}
+	}
 }

@@ -124,6 +124,9 @@ func (t *Table) write(want *nft.Ruleset, include func(part) bool) (changed bool,
 	return change != nft.Unchanged, err
 }
 
+// writeSets reports whether it has written these sets, and all else is as write has left it.
+func (t *Table) writeSets(sets []nft.Set) bool { return t.nft != nil && t.nft.ApplySets(sets) }
+
 // HasBridged reports whether the kernel has rules for bridged networks.
 func HasBridged() (bool, error) {
 	chains, err := nft.With(family, TableName, (*nft.Table).Chains)

@@ -166,8 +166,9 @@ func (s *Service) RemovePolicies(ctx context.Context, req *overlaydv1.RemovePoli
 
 // ReloadPodPolicies implements overlayd.v1.PolicyService.
 func (s *Service) ReloadPodPolicies(context.Context, *overlaydv1.ReloadPodPoliciesRequest) (*overlaydv1.ReloadPodPoliciesResponse, error) {
-	if err := s.Pods.Reload(); err != nil {
+	revision, err := s.Pods.Reload()
+	if err != nil {
 		return nil, api.Errorf(api.Refused, "", "%w", err)
 	}
-	return new(overlaydv1.ReloadPodPoliciesResponse), nil
+	return &overlaydv1.ReloadPodPoliciesResponse{Revision: revision}, nil
 }

@@ -5,7 +5,6 @@ package netpol
 import (
 	"fmt"
 	"net/netip"
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -97,11 +96,12 @@ func TestSubjects(t *testing.T) {
 		for _, x := range c.claims {
 			claims.Add(x.Name, ips(x.address), x.Addresses)
 		}
-		got := Subjects(c.pods, claims, "here")
-		if owners(got) != c.want || len(claims) != c.left {
-			t.Errorf("%s: got %s with the claims %v", c.name, owners(got), claims)
+		got := clusterOf("here", c.pods...).settle(Host{Claims: claims})
+		if got != c.want || len(claims) != c.left {
+			t.Errorf("%s: got %s with the claims %v", c.name, got, claims)
 		}
-		if slices.Reverse(c.pods); !reflect.DeepEqual(Subjects(c.pods, claims, "here"), got) {
+		slices.Reverse(c.pods)
+		if clusterOf("here", c.pods...).settle(Host{Claims: claims}) != got {
 			t.Errorf("%s: the order of the cache matters", c.name)
 		}
 	}
@@ -111,17 +111,17 @@ func TestClaimsOutlastTheAgent(t *testing.T) {
 	local, remote, claims := pod("a", 1), pod("b", 1, 3), Claims{}
 	remote.Node = "there"
 	claims.Add("a", ips(2), nil)
-	recovered := ClaimsOf(&policy.World{Subjects: Subjects([]*Pod{local, remote}, claims, "here")})
-	remote.Addresses = nil
-	if got := Subjects([]*Pod{local, remote}, recovered, "here"); owners(got) != "a=2" || !got[0].Local || len(ClaimsOf(nil)) > 0 {
-		t.Errorf("got %+v", got)
+	renewed := pod("c", 1, 4) // its status is that of a former sandbox
+	claims.Add("c", ips(5), ips(4))
+	former := clusterOf("here", local, remote, renewed)
+	former.settle(Host{Claims: claims})
+	recovered := ClaimsOf(former.state, Claims{"c": claims["c"], "d": {Addresses: ips(6)}})
+	if got := clusterOf("here", local, pod("b", 1), renewed, pod("d", 1)).settle(Host{Claims: recovered}); got != "a=2 c=5" {
+		t.Errorf("got %s", got)
 	}
 }
 
 func TestLinger(t *testing.T) {
-	world := func(node string, pods ...*Pod) *policy.World {
-		return &policy.World{Subjects: Subjects(pods, Claims{}, node), Groups: map[string]policy.Labels{}}
-	}
 	for _, c := range []struct {
 		name, node string
 		now        []*Pod
@@ -134,11 +134,18 @@ func TestLinger(t *testing.T) {
 		{"its address is reused", "here", []*Pod{pod("new", 2, 2)}, true, "new=2"},
 		{"it has another address", "here", []*Pod{pod("old", 2, 3)}, true, "old=3"},
 	} {
-		w, former := world(c.node, c.now...), world(c.node, pod("old", 1, 2))
-		former.Groups["shop"] = policy.Labels{"team": "a"}
-		added := Linger(w, former, func(netip.Addr) bool { return c.inUse })
-		if owners(w.Subjects) != c.want || added != (c.want == "old=2") || added != (w.Groups["shop"]["team"] == "a") {
-			t.Errorf("%s: got %v and %+v", c.name, added, w)
+		cluster := clusterOf(c.node, pod("old", 1, 2))
+		cluster.settle(Host{})
+		cluster.SetPod("shop", "old", nil)
+		for _, p := range c.now {
+			cluster.SetPod("shop", p.Name, p)
+		}
+		if c.now == nil {
+			cluster.SetNamespace("shop", nil)
+		}
+		got := cluster.settle(Host{Leased: func(netip.Addr) bool { return c.inUse }})
+		if labels := cluster.state.GroupLabels("shop"); got != c.want || (got != "") != (labels["team"] == "a") {
+			t.Errorf("%s: got %s in a namespace with %v", c.name, got, labels)
 		}
 	}
 }

@@ -940,6 +940,7 @@ func (*ReloadPodPoliciesRequest) Descriptor() ([]byte, []int) {
 
 type ReloadPodPoliciesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	Revision      uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"` // of the state in force; 0 if the file has none, and from release 0.4.0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -972,6 +973,13 @@ func (x *ReloadPodPoliciesResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use ReloadPodPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ReloadPodPoliciesResponse) Descriptor() ([]byte, []int) {
 	return file_overlayd_v1_policy_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *ReloadPodPoliciesResponse) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
 }
 
 var File_overlayd_v1_policy_proto protoreflect.FileDescriptor
@@ -1052,8 +1060,9 @@ const file_overlayd_v1_policy_proto_rawDesc = "" +
 	" \x03(\tR\bpolicies\x12\x17\n" +
 	"\x04node\x18\v \x01(\tH\x00R\x04node\x88\x01\x01B\a\n" +
 	"\x05_node\"\x1a\n" +
-	"\x18ReloadPodPoliciesRequest\"\x1b\n" +
-	"\x19ReloadPodPoliciesResponse2\xd7\x03\n" +
+	"\x18ReloadPodPoliciesRequest\"7\n" +
+	"\x19ReloadPodPoliciesResponse\x12\x1a\n" +
+	"\brevision\x18\x01 \x01(\x04R\brevision2\xd7\x03\n" +
 	"\rPolicyService\x12V\n" +
 	"\rApplyPolicies\x12!.overlayd.v1.ApplyPoliciesRequest\x1a\".overlayd.v1.ApplyPoliciesResponse\x12Y\n" +
 	"\x0eRemovePolicies\x12\".overlayd.v1.RemovePoliciesRequest\x1a#.overlayd.v1.RemovePoliciesResponse\x12X\n" +
