@@ -42,6 +42,7 @@ func TestKubernetesPolicyFaults(t *testing.T) {
 	c.step("random policies", func(t *testing.T) { g.random(t, 200) })
 	c.step("reused address", g.reusedAddress)
 	c.step("deleted pod that runs on", g.deletedPod)
+	c.step("another pod network", g.otherNetwork)
 	c.step("static pod", g.staticPod)
 	for _, program := range []string{"overlayd", "overlayd-kube"} {
 		c.step("dead "+program, func(t *testing.T) { g.dead(t, program) })
@@ -159,6 +160,24 @@ func (g *grid) staticPod(t *testing.T) {
 	n.awaitDenial(t, "x/static-n2 203.0.113.1 7/tcp egress false")
 	check()
 	n.sh(t, "rm /var/lib/static/pod.yaml")
+}
+
+// otherNetwork lets another conflist start the new pods of a node. They get no rules, and overlayd's own pods keep theirs. No pod may
+// be ending, because the runtime would not free its lease.
+func (g *grid) otherNetwork(t *testing.T) {
+	n := g.nodes[2]
+	g.only(t, guarded)
+	n.sh(t, `echo '{"name": "other", "cniVersion": "0.3.1", "plugins": [{"type": "ptp", "ipam": {"type": "host-local", "dataDir": "/run/other",
+		"ranges": [[{"subnet": "198.51.100.0/24"}], [{"subnet": "2001:db8:1::/64"}]]}}]}' >/etc/cni/net.d/00-other.conflist`)
+	defer n.sh(t, "rm /etc/cni/net.d/00-other.conflist")
+	awaitEvent(t, n.name, "OtherCNI", "00-other")
+	client, server := g.createPod(t, "x", "client", policy.Labels{}, n), g.createPod(t, "x", "server", policy.Labels{}, n)
+	g.join(t, client, server)
+	awaitOutput(t, n.quickCtl(t)+"policy list x -o json", `"selected": ?5\b`)
+	g.expect(t, true, client.Namespace, server.ips[0], 80)
+	g.leave(t, client)
+	g.leave(t, server)
+	g.now(t, guardedTable)
 }
 
 // dead kills a container of overlayd while the kubelet cannot restart it. The kubelet then finds a new pod too.

@@ -30,6 +30,7 @@ func (s *story) policy() {
 	var g *grid
 	s.step("pods for policies", func(t *testing.T) { g = s.grid(t) })
 	s.step("first policy", g.firstPolicy)
+	s.step("starting pod", g.startingPod)
 	s.step("truth tables", g.truthTables)
 	s.step("changed policies and labels", g.changes)
 	s.step("policy beyond the pods", g.beyondPods)
