@@ -133,7 +133,7 @@ spec:
             - {name: OVERLAYD_ENCRYPT}
             # The --cluster-cidr of kube-controller-manager. Default: kubeadm's value, or else the /16 and /56 around a podCIDR.
             - {name: OVERLAYD_SUBNETS}
-            # What becomes of NetworkPolicies: enforce, audit or off. Default: enforce, or audit after an upgrade from 0.3.0.
+            # What becomes of NetworkPolicies: enforce, audit or off. Default: enforce, or audit after an upgrade from 0.3.0 or a move from Flannel.
             - {name: OVERLAYD_POLICY}
             # The interfaces or prefixes for the traffic between nodes, such as eth1. Default: the interface of the Node's InternalIP.
             - {name: OVERLAYD_INTERFACE}
