@@ -21,6 +21,9 @@ func (s *story) failClosed(t *testing.T) {
 		openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout hook.key -out hook.crt -subj /CN=hook \
 			-addext subjectAltName=DNS:hook.default.svc
 		kubectl expose pod %s --name hook --port 443`, s.dir, s.sorted()[0].address(0), hook.name)
+	sh(t, `echo '---
+{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: hook},
+ spec: {podSelector: {matchLabels: {pod: %s}}, ingress: [{ports: [{port: 443}]}]}}' | kubectl create -f -`, hook.name)
 	certificate, err := tls.LoadX509KeyPair(s.dir+"/hook.crt", s.dir+"/hook.key")
 	linktest.Must(t, err)
 	var listener net.Listener

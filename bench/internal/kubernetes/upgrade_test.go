@@ -42,7 +42,7 @@ func TestKubernetesUpgrade(t *testing.T) {
 		talk(t, outsider, s.web[2])
 		sh(t, `echo '---
 {apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: web}, spec: {podSelector: {matchLabels: {app: web}},
- ingress: [{from: [{podSelector: {matchLabels: {app: web}}}]}, {ports: [{port: 443}]}]}}' | kubectl create -f -`)
+ ingress: [{from: [{podSelector: {matchLabels: {app: web}}}]}]}}' | kubectl create -f -`)
 		s.failClosed(t)
 		enforced(t)
 	})
