@@ -25,9 +25,13 @@ const (
 	maxSampled = 2   // further workers that a test contacts
 )
 
+// leaderTime limits the question for the leader. The silent manager always uses it up.
+const leaderTime = 500 * time.Millisecond
+
 // contact is another node of the cluster.
 type contact struct {
 	facts.Node
+	id      string
 	manager bool
 	answers func(context.Context) bool
 }
@@ -54,6 +58,7 @@ func newContacts(cp *controlplane.Node, paths []vtep.PathStatus) contacts {
 		up, heard := alive[x.Id]
 		c := &contact{
 			Node:    facts.Node{Name: x.Name, Alive: up, Down: heard && !up, ControlPort: uint16(x.ControlPort), GossipPort: uint16(x.GossipPort)},
+			id:      x.Id,
 			manager: x.Role == statev1.Role_ROLE_MANAGER, answers: func(ctx context.Context) bool { return cp.Answers(ctx, x) },
 		}
 		if all[addresses[0]] = c; x.VxlanPort != t.Node(id).GetVxlanPort() {
@@ -97,6 +102,25 @@ func (all contacts) confirm(ctx context.Context, paths func() []vtep.PathStatus)
 		if !slices.ContainsFunc(now, func(p vtep.PathStatus) bool { return all[p.Peer] != nil && unanswered(p) }) || time.Now().After(end) || !loop.Sleep(ctx, every) {
 			return now
 		}
+	}
+}
+
+// findLeader asks the other managers whether they follow one that is silent here.
+func (all contacts) findLeader(ctx context.Context, cp *controlplane.Node) {
+	silent := map[string]*contact{}
+	for _, c := range all {
+		if c.manager && c.Contact == facts.Silent {
+			silent[c.id] = c
+		}
+	}
+	if len(silent) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, leaderTime)
+	defer cancel()
+	raft, _ := cp.Raft(ctx) // without an answer, no leader is known
+	if c := silent[raft.Leader]; c != nil {
+		c.Leads = true
 	}
 }
 

@@ -118,6 +118,9 @@ func (n *node) daemonFacts(ctx context.Context, test bool) *facts.Daemon {
 		d.Paths = others.confirm(ctx, n.tun.Paths)
 		work.Wait()
 	}
+	if n.member != nil {
+		others.findLeader(ctx, n.member.cp)
+	}
 	d.Nodes, d.Peers, d.Problems = others.nodes(), n.tun.Peers(), append(d.Problems, containers...)
 	d.SetVTEP(n.tun.Status(), n.tun.Networks(), n.tun.Drops(), n.tun.Samples(0))
 	var outside func([]netip.Addr) (string, string)

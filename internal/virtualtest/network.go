@@ -25,6 +25,9 @@ type Network struct {
 	healed    chan struct{}      // closed when that partition ends
 }
 
+// AllSides is the side of an address that a partition separates from no other.
+const AllSides = -1
+
 // Partition separates the addresses of different sides, until the next call. Addresses without an entry are on side 0. Data that
 // a partition holds back arrives when it ends.
 func (n *Network) Partition(side map[netip.Addr]int) {
@@ -40,7 +43,7 @@ func (n *Network) Partition(side map[netip.Addr]int) {
 func (n *Network) cut(a, b netip.Addr) <-chan struct{} {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.side[a] == n.side[b] {
+	if n.side[a] == n.side[b] || n.side[a] == AllSides || n.side[b] == AllSides {
 		return nil
 	}
 	return n.healed

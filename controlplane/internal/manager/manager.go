@@ -163,6 +163,10 @@ func (m *Manager) Agreed() (store *state.Store, leader string) {
 
 // CatchUp implements replica.Raft.
 func (m *Manager) CatchUp(ctx context.Context, store *state.Store) error {
+	own, leader := m.Agreed()
+	if own != nil && leader == "" { // another manager may know the index, but only a leader fills the store
+		return peer.Unavailable(errNoLeader)
+	}
 	index, err := m.ReadIndex(ctx, false)
 	if err == nil && !loop.Until(ctx, pollEvery, func() bool { return store.Index() >= index }) {
 		err = ctx.Err()

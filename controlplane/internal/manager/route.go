@@ -40,21 +40,38 @@ func (m *Manager) otherLeader(err error) (leader peer.Manager, elsewhere bool) {
 	return leader, elsewhere
 }
 
+// needsDetour reports whether this manager has to reach the leader through another one. It then asks like a worker, and the other
+// manager forwards the request. A manager's request takes no second detour, so it cannot circle.
+func (m *Manager) needsDetour(ctx context.Context, leader peer.Manager) bool {
+	if peer.CallerOf(ctx).Role == statev1.Role_ROLE_MANAGER {
+		return false
+	}
+	return leader.ID == "" || m.Peers.Silent(leader.ID)
+}
+
 // ReadIndex returns the index of the last acknowledged change. A forwarded request is not forwarded again.
 func (m *Manager) ReadIndex(ctx context.Context, forwarded bool) (index uint64, _ error) {
-	s, to := m.Working(), m.Peers.AnyManager(peer.CallTimeout)
-	if s != nil {
-		err := s.Raft.Read(ctx, func() { index = s.Store.Index() })
-		leader, elsewhere := m.otherLeader(err)
-		if !elsewhere {
-			return index, err
-		}
-		if forwarded || leader.ID == "" {
+	s, anyManager := m.Working(), m.Peers.AnyManager(peer.CallTimeout)
+	if s == nil {
+		res, err := peer.Ask(ctx, anyManager, peer.Conn.ReadIndex, &peerv1.ReadIndexRequest{})
+		return res.GetIndex(), err
+	}
+	err := s.Raft.Read(ctx, func() { index = s.Store.Index() })
+	leader, elsewhere := m.otherLeader(err)
+	if !elsewhere {
+		return index, err
+	}
+	if !forwarded && m.needsDetour(ctx, leader) {
+		res, err := peer.Ask(ctx, anyManager, peer.Conn.ReadIndex, &peerv1.ReadIndexRequest{})
+		if err != nil {
 			return 0, peer.Unavailable(errNoLeader)
 		}
-		to = m.Peers.Manager(leader, peer.CallTimeout)
+		return res.Index, nil
 	}
-	res, err := peer.Ask(ctx, to, peer.Conn.ReadIndex, &peerv1.ReadIndexRequest{Forwarded: s != nil})
+	if forwarded || leader.ID == "" {
+		return 0, peer.Unavailable(errNoLeader)
+	}
+	res, err := peer.Ask(ctx, m.Peers.Manager(leader, peer.CallTimeout), peer.Conn.ReadIndex, &peerv1.ReadIndexRequest{Forwarded: true})
 	return res.GetIndex(), err
 }
 
@@ -93,14 +110,22 @@ func (m *Manager) route(ctx context.Context, req *peerv1.ProposeRequest) (*peerv
 		return nil, peer.Unavailable(errNoLeader)
 	}
 	req.Forwarded = true
+	detour := m.needsDetour(ctx, leader)
+	if detour {
+		req = &peerv1.ProposeRequest{Command: req.Command}
+	}
 	forward := func(c peer.Conn, ctx context.Context, req *peerv1.ProposeRequest) (*peerv1.ProposeResponse, error) {
 		res, err := c.Propose(ctx, req)
+		takenForWorker := detour && connect.IsWireError(err) && connect.CodeOf(err) == connect.CodePermissionDenied
+		if takenForWorker {
+			err = connect.NewError(connect.CodeAborted, err)
+		}
 		if connect.CodeOf(err) == connect.CodeAborted {
 			m.Replica.Request() // this node may no longer be a manager and not know it yet
 		}
 		return res, err
 	}
-	if leader.ID != "" {
+	if leader.ID != "" && !detour {
 		return peer.Ask(ctx, m.Peers.Manager(leader, peer.CallTimeout), forward, req)
 	}
 	// A leader may exist but be unable to reach this manager, for example after an address change. Try all managers.

@@ -155,7 +155,9 @@ func (c *Client) Manager(m Manager, limit time.Duration) Target {
 	return func(ctx context.Context, f Func) error {
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
-		if err := f(ctx, newConn(c.Clocks.Reader(m.Address, c.transport(m)), m.Address)); err != nil {
+		err := f(ctx, newConn(c.Clocks.Reader(m.Address, c.transport(m)), m.Address))
+		c.noteAnswer(m.ID, err)
+		if err != nil {
 			return fmt.Errorf("manager %s: %w", m.Address, err)
 		}
 		return nil
@@ -171,8 +173,10 @@ func (c *Client) AnyManager(limit time.Duration) Target {
 		var unread error // first error from a manager that rejected the request unread
 		all := c.Managers()
 		for i, m := range all {
-			m.ID = "" // any other manager at this address will do
-			switch err := c.Manager(m, Share(ctx, limit, len(all)-i))(ctx, f); {
+			anyThere := Manager{Address: m.Address} // any other manager at this address will do
+			err := c.Manager(anyThere, Share(ctx, limit, len(all)-i))(ctx, f)
+			c.noteAnswer(m.ID, err)
+			switch {
 			case err == nil || ctx.Err() != nil:
 				return err
 			case isUnread(err):

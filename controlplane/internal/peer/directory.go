@@ -110,9 +110,10 @@ type Directory struct {
 	gossip      atomic.Pointer[gossip.Gossip]
 	gossipSince atomic.Pointer[time.Time]
 
-	mu    sync.Mutex
-	seen  map[string]netip.Addr // addresses that the state does not have, by node ID
-	hints map[string]Hint       // replaced, never changed
+	mu     sync.Mutex
+	seen   map[string]netip.Addr // addresses that the state does not have, by node ID
+	hints  map[string]Hint       // replaced, never changed
+	silent map[string]time.Time  // when a manager last failed to answer, by node ID
 }
 
 // Newest returns the newest state on this host. Even on a manager that may be the replica: after downtime it must sync
@@ -218,7 +219,7 @@ func (d *Directory) Ports(n *statev1.Node, port uint32) []string {
 // Controls returns the addresses of a node's control port.
 func (d *Directory) Controls(n *statev1.Node) []string { return d.Ports(n, n.GetControlPort()) }
 
-// Managers returns the other managers in random order, the dead ones last. Before there is a replica, it returns the
+// Managers returns the other managers in random order, the silent and the dead ones last. Before there is a replica, it returns the
 // saved ones. While none is known to be alive, it adds those of the hints.
 func (d *Directory) Managers() []Manager {
 	var out []Manager
@@ -244,6 +245,9 @@ func (d *Directory) Managers() []Manager {
 	}
 	return Rank(out, func(m Manager) int {
 		if alive.Dead(m.ID) {
+			return 2
+		}
+		if d.Silent(m.ID) {
 			return 1
 		}
 		return 0

@@ -327,9 +327,15 @@ func (s *Service) examine(ctx context.Context) (*overlaydv1.ClusterStatus, []*ov
 	var lost []string // managers, each with what is wrong
 	for _, x := range raft.Servers {
 		m := &overlaydv1.Manager{Id: x.ID, Name: t.Node(x.ID).GetName(), Address: x.Address, Voter: x.Voter, Status: api.ManagerUnreachable}
-		if x.Trouble == "" {
+		switch {
+		case x.Trouble == "":
 			m.Status = api.ManagerReachable
-		} else if x.ID != self { // this node's own problem is already reported
+		case x.ID == self: // this node's own problem is already reported
+		case x.ID == raft.Leader: // a majority still hears it
+			add(api.WeightRisk, "manager", "manager %s leads the cluster, but this node does not reach it (%s): "+
+				"check the network and the firewalls between the two hosts; changes go through another manager meanwhile",
+				cmp.Or(m.Name, m.Id), x.Trouble)
+		default:
 			lost = append(lost, fmt.Sprintf("manager %s does not work: %s", cmp.Or(m.Name, m.Id), x.Trouble))
 		}
 		if x.ID == raft.Leader {

@@ -95,6 +95,8 @@ type Node struct {
 	// Needed says that one of both nodes is a manager, or that they share an encrypted network. They then use the control port.
 	Needed  bool
 	Contact Contact
+	// Leads says that the managers follow it, although it does not answer this host.
+	Leads bool `json:",omitempty"`
 }
 
 // Contact is the strongest sign of life from a node.

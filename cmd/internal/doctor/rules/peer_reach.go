@@ -48,6 +48,10 @@ func (l *link) reach() {
 	case dark && n.Contact == facts.Pings:
 		l.add(merge.Filtered, api.WeightLoss, "node_down", "ping works between it and {peers}, but a firewall closes overlayd's ports", cutOff,
 			fmt.Sprintf("open UDP port %d, TCP port %d, and port %d for both, between the nodes only; `overlayctl doctor` on a host names the rule if it is there", port, n.ControlPort, n.GossipPort))
+	case dark && n.Contact == facts.Silent && n.Leads:
+		l.add(merge.Unreachable, api.WeightLoss, "node_down",
+			"the network between it and {peers} is down, though a majority of the managers still reaches the leader "+n.Name, cutOff,
+			"check the routes and the firewalls between these hosts; `overlayctl doctor --cluster` names a rule on either of them")
 	case dark && n.Contact == facts.Silent:
 		l.add(merge.Unreachable, api.WeightLoss, "node_down", "{down}: neither ping nor overlayd's ports get an answer", cutOff,
 			"check that the host is up and connected, and run `overlayctl doctor` on it; `overlayctl node rm` removes a node that is gone")

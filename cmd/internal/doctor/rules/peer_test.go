@@ -43,6 +43,11 @@ func TestPeerSymptoms(t *testing.T) {
 			d.Paths[0].Candidates[0].State = "lost"
 			d.Nodes[other] = facts.Node{Name: "h2", Down: true, Contact: facts.Refuses}
 		}, "loss node_down", "does not run"},
+		row{"a leader that others reach", func(s snap) {
+			d := withPeer(s).Daemon
+			d.Paths[0].Candidates[0].State = "lost"
+			d.Nodes[other] = facts.Node{Name: "h2", Alive: true, Contact: facts.Silent, Leads: true}
+		}, "loss node_down", "still reaches the leader h2"},
 		row{"uplink down", func(s snap) {
 			d := withPeer(s).Daemon
 			d.Paths[0].Candidates[0].State = "lost"
