@@ -40,6 +40,10 @@ type Config struct {
 	// Admit returns an error if this manager must refuse a host that asks to join with these addresses. nil = it refuses none.
 	Admit func(addresses []netip.Addr) error
 
+	// LANs returns this host's addresses with their subnets, by interface. A node that has lost its managers looks for them on these
+	// links, and a manager answers only there. nil = the node does neither.
+	LANs func() map[string][]netip.Prefix
+
 	// MinIndex returns the index below which the stored replica of a node is too old to use. The replica then stays empty until it
 	// can have that index, or a leader confirms a lower one. nil = any index will do.
 	MinIndex func(nodeID string) uint64

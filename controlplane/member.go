@@ -62,6 +62,7 @@ type member struct {
 	roleDue     loop.Signal   // check the role
 	earlyDue    loop.Signal   // note the networks
 	raftDue     loop.Signal   // try again to open Raft
+	beacons     chan beacon   // that this manager has to answer
 	gone        chan struct{} // closed by leave, when the node is no longer a member
 	checked     chan struct{} // closed by markChecked, after the first check whether this host is a clone
 	leave       func()
@@ -75,7 +76,7 @@ func newMember(n *Node, l *local, creds *identity.Credentials) *member {
 			ID: l.NodeID, ClusterID: l.ClusterID, Addresses: l.Addresses, Listen: n.cfg.Listen, Version: n.cfg.rules,
 			ControlPort: l.ControlPort, GossipPort: l.GossipPort, VXLANPort: n.cfg.vxlanPort(l),
 		},
-		raftDue: loop.NewSignal(), gone: make(chan struct{}), checked: make(chan struct{}),
+		raftDue: loop.NewSignal(), gone: make(chan struct{}), checked: make(chan struct{}), beacons: make(chan beacon, maxBeacons),
 	}
 	m.leave, m.markChecked = sync.OnceFunc(func() { close(m.gone) }), sync.OnceFunc(func() { close(m.checked) })
 	m.health = health.New(m.log)
@@ -97,6 +98,7 @@ func newMember(n *Node, l *local, creds *identity.Credentials) *member {
 		peers: m.peers, file: m.file, simulation: n.cfg.Simulation, moved: m.sync.Changes(), nodes: m.sync.Changes(),
 		hooks: gossip.Config{PacketSize: n.gossipPayload, Deliver: m.sync.Deliver, State: n.replica.Digest, Behind: m.sync.Compare, Conflict: m.clones.Conflict},
 	}
+	m.gossip.hooks.Beacon = m.heardBeacon
 	m.sync.Raft, m.manager.Follow = m.manager, m.creds.follow
 	return m
 }
@@ -147,6 +149,10 @@ func (m *member) run(ctx context.Context, started chan<- error) (err error) {
 		group.Go(func() error { m.creds.renewLoop(ctx); return nil })
 		group.Go(func() error { m.noteEarlyNetworks(ctx, m.earlyDue); return nil })
 		group.Go(func() error { m.roleLoop(ctx, listener); return nil })
+		if m.node.cfg.LANs != nil {
+			group.Go(func() error { m.sendBeacons(ctx); return nil })
+			group.Go(func() error { m.answerBeacons(ctx); return nil })
+		}
 		group.Go(func() error {
 			if loop.Wait(ctx, m.gone, loop.Idle); ctx.Err() == nil {
 				return errGone

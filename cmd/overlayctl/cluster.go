@@ -18,7 +18,7 @@ import (
 func (a *app) clusterCommand() *cobra.Command {
 	group := &cobra.Command{Use: "cluster", Short: "Show, upgrade and repair the cluster"}
 	group.AddCommand(a.clusterStatusCommand(), a.clusterInspectCommand(), a.clusterFinishCommand())
-	group.AddCommand(a.clusterRecoverCommand(), a.clusterCACommand())
+	group.AddCommand(a.clusterLocateCommand(), a.clusterRecoverCommand(), a.clusterCACommand())
 	return group
 }
 

@@ -78,6 +78,7 @@ func newMember(cfg *config.Config, tun *late, log *slog.Logger) (*member, error)
 		VXLANPort:   port,
 		ForeignVNIs: func(port uint16) []uint32 { return foreignVNIs(port, log) },
 		Admit:       func(addresses []netip.Addr) error { return tun.uplinks.Admit(addresses) },
+		LANs:        func() map[string][]netip.Prefix { return tun.uplinks.LANs() },
 		MinIndex:    agent.ReadApplied(runtimePrefix(cfg), host.Boot).MinIndex,
 		Timing:      timing(cfg.Cluster.RaftMultiplier),
 		Log:         log,

@@ -38,6 +38,7 @@ type Client struct {
 	overlaydv1connect.AuthorityServiceClient
 	overlaydv1connect.CatalogServiceClient
 	overlaydv1connect.HintServiceClient
+	overlaydv1connect.LocateServiceClient
 	overlaydv1connect.EventServiceClient
 	overlaydv1connect.BenchServiceClient
 	overlaydv1connect.PolicyServiceClient
@@ -78,6 +79,7 @@ func NewClient(socket string) *Client {
 
 		AuthorityServiceClient:    overlaydv1connect.NewAuthorityServiceClient(hc, "http://overlayd", opts...),
 		HintServiceClient:         overlaydv1connect.NewHintServiceClient(hc, "http://overlayd", opts...),
+		LocateServiceClient:       overlaydv1connect.NewLocateServiceClient(hc, "http://overlayd", opts...),
 		OrchestratorServiceClient: overlaydv1connect.NewOrchestratorServiceClient(hc, "http://overlayd", opts...),
 		http:                      hc,
 	}

@@ -108,6 +108,9 @@ func (s *Server) handler() http.Handler {
 		if h, ok := s.cluster.(overlaydv1connect.HintServiceHandler); ok {
 			mux.Handle(overlaydv1connect.NewHintServiceHandler(h, strict...))
 		}
+		if l, ok := s.cluster.(overlaydv1connect.LocateServiceHandler); ok {
+			mux.Handle(overlaydv1connect.NewLocateServiceHandler(l, strict...))
+		}
 		if s.bench != nil {
 			mux.Handle(overlaydv1connect.NewBenchServiceHandler(s.bench, strict...))
 		}
@@ -129,6 +132,7 @@ func (s *Server) handler() http.Handler {
 		strict = append(strict, connect.WithInterceptors(refusing{err}))
 		mux.Handle(overlaydv1connect.NewClusterServiceHandler(overlaydv1connect.UnimplementedClusterServiceHandler{}, strict...))
 		mux.Handle(overlaydv1connect.NewCatalogServiceHandler(overlaydv1connect.UnimplementedCatalogServiceHandler{}, strict...))
+		mux.Handle(overlaydv1connect.NewLocateServiceHandler(overlaydv1connect.UnimplementedLocateServiceHandler{}, strict...))
 		mux.Handle(overlaydv1connect.NewBenchServiceHandler(overlaydv1connect.UnimplementedBenchServiceHandler{}, strict...))
 		mux.Handle(overlaydv1connect.NewPolicyServiceHandler(overlaydv1connect.UnimplementedPolicyServiceHandler{}, strict...))
 	}

@@ -57,6 +57,10 @@ type Config struct {
 	// is called often, and must not block.
 	Conflict func(nodeID string, known, other netip.Addr)
 
+	// Beacon reports a packet of SendBeacon, also this node's own. Anyone on the link can replay one from another address. It may be
+	// nil, and must not block.
+	Beacon func(nodeID string, from netip.Addr)
+
 	// Rejoin returns the gossip addresses of all managers. It is called every 10 to 30 s, and managers that are not
 	// members are joined. That heals partitions.
 	Rejoin func() []netip.AddrPort

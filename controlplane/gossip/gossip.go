@@ -96,7 +96,7 @@ func New(cfg Config) (*Gossip, error) {
 	}
 	t := &transport{
 		inner: inner, cluster: g.cluster, keys: &g.keys, room: g.room,
-		sent: g.sent, got: g.got, count: &g.count, routes: routes{all: cfg.Addresses},
+		sent: g.sent, got: g.got, beacon: cfg.Beacon, count: &g.count, routes: routes{all: cfg.Addresses},
 	}
 	t.start()
 	if g.list, err = memberlist.Create(g.memberlistConfig(t)); err != nil {

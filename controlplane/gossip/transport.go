@@ -29,6 +29,7 @@ type transport struct {
 	room    func() int // current plaintext capacity of a packet in bytes
 	sent    func(part []byte)
 	got     func(part []byte)
+	beacon  func(nodeID string, from netip.Addr) // may be nil
 	count   *counters
 	routes  routes
 
@@ -130,6 +131,10 @@ func (t *transport) takePackets() {
 			plain, err := t.keys.Load().openPacket(t.cluster, p.Buf)
 			if err != nil {
 				t.count.reject(err)
+				continue
+			}
+			if id := beaconSender(plain); id != "" && t.beacon != nil {
+				t.beacon(id, parse(p.From.String()).Addr())
 				continue
 			}
 			ps := parts(plain)

@@ -90,6 +90,9 @@ func (b *builder) confine(u *Underlay) {
 			for _, p := range u.Prefixes {
 				r.Add("by the underlay", to(device), within(nft.Destination, p.Masked()), accept)
 			}
+			for _, everyone := range []netip.Addr{netip.AddrFrom4([4]byte{255, 255, 255, 255}), netip.IPv6LinkLocalAllNodes()} {
+				r.Add("a beacon stays on the link", to(device), is(nft.Destination, everyone), accept)
+			}
 		}
 		for _, l := range exempt {
 			l.add(r, "VXLAN to a peer of a static network", nft.Destination, slices.Concat(toPort(unix.IPPROTO_UDP, u.VXLANPort), accept))

@@ -47,6 +47,9 @@ func (t *Tracker) outage() string {
 	return fmt.Sprintf("the allowed underlay (%s) is down: the interface is missing or has no address", describe(s))
 }
 
+// Down reports whether the host has no address on the allowed underlay.
+func (t *Tracker) Down() bool { return t.health.Text(downCheck, "") != "" }
+
 // hasLoopbackAddress reports whether the node's address is on a loopback interface, so that its uplinks need none.
 func (t *Tracker) hasLoopbackAddress() bool {
 	return t.record != nil && slices.ContainsFunc(t.record.Links, func(l link) bool { return !l.carries() })

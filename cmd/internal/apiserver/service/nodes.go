@@ -355,6 +355,9 @@ func (s *Service) examine(ctx context.Context) (*overlaydv1.ClusterStatus, []*ov
 	// A leader without a majority steps down within seconds, so a known leader proves a quorum. Gossip proves less:
 	// it may have just started on this node.
 	st.Quorum = st.LeaderId != ""
+	if !st.Quorum {
+		findings = append(s.addressChanged(self), findings...)
+	}
 	switch {
 	case voters == 0:
 	case !st.Quorum && reached <= voters/2:

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -83,7 +84,11 @@ func (s *Service) join(ctx context.Context, req *overlaydv1.JoinRequest, where u
 		return nil, err
 	}
 	defer end()
-	if _, err := s.cp.Join(ctx, req.Token, req.Remotes, o); err != nil {
+	_, err = s.cp.Join(ctx, req.Token, req.Remotes, o)
+	if errors.Is(err, controlplane.ErrMember) {
+		return nil, api.Errorf(api.Refused, "", "%w, or `overlayctl cluster locate ADDRESS` if its managers have new addresses", err)
+	}
+	if err != nil {
 		return nil, convert.APIError(err)
 	}
 	id, self, err := s.joined(ctx)

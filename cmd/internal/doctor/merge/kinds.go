@@ -87,7 +87,7 @@ var (
 	// roots explain all symptoms of their node.
 	roots = []string{"node_copied", "underlay_down", "not_forwarding", "address_shared", "authority"}
 	// likely may explain them, and come before the symptoms that have no local evidence.
-	likely = []string{"certificate", "checksum", "conntrack_dropped", "neighbors_dropped"}
+	likely = []string{"address_changed", "certificate", "checksum", "conntrack_dropped", "neighbors_dropped"}
 	// ofData follow from symptoms that cut a node off. Older releases report the last three in place of symptoms.
 	ofData = []string{"send_denied", "vxlan_port", "vxlan_eaten", "peer"}
 	// ofControl follow from symptoms that break the control plane.

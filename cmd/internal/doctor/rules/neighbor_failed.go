@@ -32,6 +32,10 @@ func neighborFailed(c *scene) {
 		if d.Way == nil || d.Way.Error != "" || c.peerOf(d).IsValid() || c.host && (c.Remotes[d.Destination] != nil || c.probed(d.Destination)) { // the probes judge these
 			return hop{}
 		}
+		// overlayd keeps trying the former addresses of nodes for a while. It also looks for a clone at this host's former address.
+		if c.ownPort(d.Port) && !d.Way.Gateway.IsValid() {
+			return hop{}
+		}
 		h := hop{d.Way.Device, cmp.Or(d.Way.Gateway, d.Destination), d.Way.Gateway.IsValid()}
 		opens := !isReply(d) && (d.Protocol != unix.IPPROTO_TCP || d.TCPFlags&kerneldrops.FlagSYN != 0) && (d.Port != 0 || d.ICMPType == 8 || d.ICMPType == 128)
 		if e := c.in.Neighbor(h.device, h.address); e == nil || !e.Unresolved() || !h.gateway && !opens {

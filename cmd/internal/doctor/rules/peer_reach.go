@@ -54,7 +54,8 @@ func (l *link) reach() {
 			"check the routes and the firewalls between these hosts; `overlayctl doctor --cluster` names a rule on either of them")
 	case dark && n.Contact == facts.Silent:
 		l.add(merge.Unreachable, api.WeightLoss, "node_down", "{down}: neither ping nor overlayd's ports get an answer", cutOff,
-			"check that the host is up and connected, and run `overlayctl doctor` on it; `overlayctl node rm` removes a node that is gone")
+			"check that the host is up and connected, and run `overlayctl doctor` on it; "+
+				"if it has a new address, run `overlayctl cluster locate ADDRESS`; `overlayctl node rm` removes a node that is gone")
 	case l.silent() && alive && n.OtherPort != 0 && n.OtherPort != port:
 		l.add(merge.OtherPort, api.WeightLoss, "vxlan_port", fmt.Sprintf("it and {peers} use different UDP ports for VXLAN: %d and %d", min(port, n.OtherPort), max(port, n.OtherPort)), cutOff,
 			"set underlay.port to the cluster's port on the host that differs, and restart overlayd there")

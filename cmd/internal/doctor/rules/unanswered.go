@@ -29,7 +29,9 @@ func unanswered(c *scene) {
 		addresses []string
 	)
 	for _, s := range c.Stalls {
-		if len(s.Ports) == 0 || len(s.Ports) > manyPorts || !c.stalled(s) || c.peer(s.Remote).IsValid() && slices.ContainsFunc(s.Ports, c.ownPort) || c.host && c.probed(s.Remote) || c.accounted(s) {
+		// The probes judge peers, and other addresses are former ones.
+		ofOverlayd := slices.ContainsFunc(s.Ports, c.ownPort)
+		if len(s.Ports) == 0 || len(s.Ports) > manyPorts || !c.stalled(s) || ofOverlayd || c.host && c.probed(s.Remote) || c.accounted(s) {
 			continue
 		}
 		if addresses = append(addresses, c.address(s.Remote)); len(addresses) == 1 {

@@ -1,0 +1,38 @@
+package peer
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"net/netip"
+
+	"connectrpc.com/connect"
+
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	"github.com/overlayd/overlayd/controlplane/identity"
+)
+
+// Greet calls the node at host:port, so that each of the two records where the other is. It returns that node, and the managers that
+// it knows. With the id "", any other node of the cluster may answer.
+func (c *Client) Greet(ctx context.Context, id, address string) (identity.Identity, []Manager, error) {
+	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
+	defer cancel()
+	conn, err := c.Dial(ctx, identity.Expect{NodeID: id, Overdue: true}, address, ProtocolAPI)
+	if err != nil {
+		return identity.Identity{}, nil, err
+	}
+	defer conn.Close()
+	other, idErr := identity.Peer(conn.ConnectionState())
+	at, addressErr := netip.ParseAddrPort(conn.RemoteAddr().String())
+	if err := errors.Join(idErr, addressErr); err != nil {
+		return other, nil, err
+	}
+	// Record it even if the request fails. A node that was removed, or whose certificate is overdue, needs a manager too.
+	c.Seen(other.NodeID, at.Addr())
+	to := Dialed(address, 0, func(context.Context) (*tls.Conn, error) { return conn, nil })
+	res, err := Ask(ctx, to, Conn.GetManagers, &peerv1.GetManagersRequest{})
+	if connect.CodeOf(err) == connect.CodeUnimplemented {
+		err = nil // its release does not have the call
+	}
+	return other, ManagersFromWire(res.GetManagers()), err
+}

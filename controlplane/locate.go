@@ -1,0 +1,91 @@
+package controlplane
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
+)
+
+// maxLocated limits the addresses of one call of Locate, and those that it takes from each node.
+const maxLocated = 32
+
+// Locate tells this member where other nodes of its cluster are now. remotes are hosts, with or without the control port. It needs no
+// quorum, and the nodes have to prove their identity. It returns a result for each remote.
+func (n *Node) Locate(ctx context.Context, remotes []string) ([]*overlaydv1.Location, error) {
+	m, err := n.current()
+	if err != nil {
+		return nil, err
+	}
+	if len(remotes) == 0 || len(remotes) > maxLocated {
+		return nil, invalid("options.remotes", fmt.Sprintf("give the addresses of 1 to %d nodes", maxLocated))
+	}
+	if err := m.clones.Refusal(); err != nil {
+		return nil, err
+	}
+	var addresses []string
+	for _, remote := range remotes {
+		address, err := controlAddress(remote, m.self.ControlPort)
+		if err != nil {
+			return nil, invalid("options.remotes", err.Error())
+		}
+		addresses = append(addresses, address)
+	}
+	var out []*overlaydv1.Location
+	for _, a := range peer.AskAll(addresses, func(address string) (string, error) { return m.locate(ctx, address) }) {
+		l := &overlaydv1.Location{Remote: a.From, Node: a.Value}
+		if a.Err != nil {
+			l.Problem = a.Err.Error()
+		}
+		out = append(out, l)
+	}
+	m.sync.Request()
+	return out, nil
+}
+
+// controlAddress returns a remote as host:port.
+func controlAddress(remote string, usualPort uint16) (string, error) {
+	host, port, err := net.SplitHostPort(remote)
+	if err != nil {
+		host, port = strings.Trim(remote, "[]"), strconv.Itoa(int(usualPort))
+	}
+	number, err := strconv.ParseUint(port, 10, 16)
+	if err != nil || number == 0 || host == "" || strings.ContainsAny(host, "/% ") {
+		return "", fmt.Errorf("%.60q is not the address of a node: give HOST or HOST:PORT, as in 192.0.2.1", remote)
+	}
+	return net.JoinHostPort(host, port), nil
+}
+
+// locate greets the node at an address, and then the managers that it knows. It returns the node's name.
+func (m *member) locate(ctx context.Context, address string) (string, error) {
+	id, managers, err := m.greet(ctx, "", address)
+	if err != nil {
+		return "", err
+	}
+	managers = slices.DeleteFunc(managers, func(x peer.Manager) bool { return x.ID == id || x.ID == m.self.ID })
+	peer.AskAll(managers[:min(len(managers), maxLocated)], func(x peer.Manager) (string, error) {
+		_, _, err := m.greet(ctx, x.ID, x.Address) // that node may know only former addresses too
+		return "", err
+	})
+	return cmp.Or(m.peers.Replica.Node(id).GetName(), id), nil
+}
+
+// greet is peer.Client.Greet. It also fetches the state from a manager that the replica lacks, because nothing else would call that one.
+func (m *member) greet(ctx context.Context, id, address string) (string, []peer.Manager, error) {
+	other, managers, err := m.peers.Greet(ctx, id, address)
+	if err != nil {
+		return "", nil, err
+	}
+	newManager := other.Role == statev1.Role_ROLE_MANAGER && !peer.IsManager(m.peers.Replica.Node(other.NodeID))
+	if newManager && m.isolated() {
+		err = m.sync.Fetch(ctx, m.peers.Manager(peer.Manager{ID: other.NodeID, Address: address}, peer.SyncTimeout), false)
+	}
+	return other.NodeID, managers, err
+}
