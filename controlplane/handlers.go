@@ -118,6 +118,8 @@ func (m *member) mux() http.Handler {
 	mux.Handle(forMembers(peerv1connect.NewSealServiceHandler(s, limit)))
 	mux.Handle(forMembers(peerv1connect.NewSwarmNodeServiceHandler(swarmService{m.node}, limit)))
 	mux.Handle(forMembers(m.peers.RelayHandler()))
+	mux.Handle(forMembers("GET "+sourcePath, http.HandlerFunc(serveSource)))
+	mux.Handle(forMembers("GET "+callBackPath, http.HandlerFunc(m.serveCallBack)))
 	mux.Handle(forMembers("GET "+replica.JournalPath, &m.sync.Journal))
 	mux.Handle(forMembers(peer.AnnounceProcedure, connect.NewUnaryHandlerSimple(peer.AnnounceProcedure, s.announced, connect.WithReadMaxBytes(maxAnnouncement))))
 	return mux

@@ -124,6 +124,16 @@ func (all contacts) findLeader(ctx context.Context, cp *controlplane.Node) {
 	}
 }
 
+// oneWay reports whether a manager answers requests while a node answers no path probes, as they do behind NAT.
+func (all contacts) oneWay(paths []vtep.PathStatus) bool {
+	for _, c := range all {
+		if c.manager && c.Contact == facts.Answers {
+			return slices.ContainsFunc(paths, unanswered)
+		}
+	}
+	return false
+}
+
 func unanswered(p vtep.PathStatus) bool {
 	return rules.Silence(p.Candidates) != "" || p.Settled && !slices.ContainsFunc(p.Candidates, func(c vtep.CandidateStatus) bool {
 		return c.State == pathmtu.StateReachable.String() || c.State == vtep.StateNotProbed

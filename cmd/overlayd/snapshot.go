@@ -121,6 +121,9 @@ func (n *node) daemonFacts(ctx context.Context, test bool) *facts.Daemon {
 	if n.member != nil {
 		others.findLeader(ctx, n.member.cp)
 	}
+	if test && others.oneWay(d.Paths) {
+		d.NAT = n.member.serves.BehindNAT(ctx)
+	}
 	d.Nodes, d.Peers, d.Problems = others.nodes(), n.tun.Peers(), append(d.Problems, containers...)
 	d.SetVTEP(n.tun.Status(), n.tun.Networks(), n.tun.Drops(), n.tun.Samples(0))
 	var outside func([]netip.Addr) (string, string)

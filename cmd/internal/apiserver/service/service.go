@@ -71,10 +71,15 @@ func (s *Service) Join(ctx context.Context, req *overlaydv1.JoinRequest) (*overl
 	if self, _ := s.cp.Self(); err != nil && self == "" && ctx.Err() == nil && !slices.Equal(before, s.candidates(where)) {
 		res, err = s.join(ctx, req, where) // a VPN has come up meanwhile
 	}
-	if err == nil {
-		res.Node.Problem = cmp.Or(s.unreached(ctx), res.Node.Problem)
+	if err != nil {
+		return nil, err
 	}
-	return res, err
+	problem := s.unreached(ctx)
+	if problem == "" {
+		problem = s.natProblem(ctx)
+	}
+	res.Node.Problem = cmp.Or(problem, res.Node.Problem)
+	return res, nil
 }
 
 // join makes one attempt, with the addresses that the host has now.

@@ -31,6 +31,8 @@ type Daemon struct {
 	OnLink map[netip.Addr]bool `json:",omitempty"`
 	// Outside has the unreachable peers whose routes all leave the allowed underlay.
 	Outside map[netip.Addr]Cause `json:",omitempty"`
+	// NAT is the address of a NAT router through which a manager cannot reach this host.
+	NAT netip.Addr `json:",omitzero"`
 	// Policed has the inodes of the network namespaces for which a network policy is declared.
 	Policed []uint64 `json:",omitempty"`
 	// Problems are what the daemon's parts report about themselves, such as the control plane.

@@ -7,6 +7,7 @@ import (
 // The kinds of symptoms. They travel between nodes, so their values do not change.
 const (
 	Local        = "local"       // a rule, a route or a device of the observer stops VXLAN
+	NAT          = "nat"         // the peer is behind NAT that forwards nothing to it
 	Stopped      = "stopped"     // the peer's host answers, and its daemon does not
 	Hung         = "hung"        // its control port is open, but answers do not come in time
 	Filtered     = "filtered"    // only ping works
@@ -50,6 +51,7 @@ type kind struct {
 // kinds is in the order of cause and effect.
 var kinds = []kind{
 	{name: Local, blame: observer, cutsOff: true, control: true},
+	{name: NAT, blame: peer, cutsOff: true, control: true},
 	{name: Stopped, blame: peer, control: true},
 	{name: Hung, blame: peer, control: true},
 	{name: Filtered, blame: ratherPeer, cutsOff: true, control: true},

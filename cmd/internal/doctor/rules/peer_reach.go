@@ -35,7 +35,7 @@ func (l *link) reach() {
 	failedTest := !l.local.Tested.IsZero() && len(l.path.Tests) > 0 && l.path.Tests[0].Back == 0 // probes may take longer to give up
 	dark := l.silent() || noRoute || failedTest && n.Contact > facts.Answers || n.Down && !l.has(pathmtu.StateReachable)
 	alive := n.Contact == facts.Answers || n.Contact == facts.NotContacted && n.Alive
-	if l.outside() || l.localCause(dark, alive) {
+	if l.outside() || l.localCause(dark, alive) || dark && l.nat() {
 		return
 	}
 	switch problem := cmp.Or(l.peer.Problem, Silence(l.path.Candidates)); {

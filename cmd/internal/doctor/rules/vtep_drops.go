@@ -31,6 +31,9 @@ func vtepDrops(s *facts.Snapshot, d *facts.Daemon, r *report) {
 		if weight == "" || s.Time.Sub(drop.Last) > dropsLast || converging(s.Time, d, drop) {
 			continue
 		}
+		if drop.Reason == forward.VTEPUnknown.String() && fromNATRouters(d, drop) {
+			continue
+		}
 		from := ""
 		for _, sample := range slices.Backward(drop.Samples) {
 			if sample.Peer.IsValid() {
