@@ -39,9 +39,19 @@ type Hop struct {
 	Gateway bool
 }
 
-// Match returns the index of the interface by which a Flow leaves, and the route that it matches.
+// Match returns the index of the interface by which a Flow leaves, and the route that it matches. It ignores SteeringTable.
 func Match(f Flow) (index int, key Key, err error) {
-	r, err := ask(f, 0, 0)
+	index, key, err = match(f, 0)
+	if key.Table != SteeringTable {
+		return index, key, err
+	}
+	f.mark = UnsteeredMark
+	return match(f, 0)
+}
+
+// match asks for a route by the interface with the index device, or by any if that is 0.
+func match(f Flow, device int) (index int, key Key, err error) {
+	r, err := ask(f, device, 0)
 	if err != nil {
 		return 0, key, err
 	}
@@ -49,7 +59,7 @@ func Match(f Flow) (index int, key Key, err error) {
 	if f.Dst.Is4() {
 		flags |= unix.RTM_F_LOOKUP_TABLE // IPv6 always reports the table
 	}
-	reply, err := query(f, 0, flags)
+	reply, err := query(f, device, flags)
 	if err != nil {
 		return 0, key, err
 	}
@@ -65,7 +75,7 @@ func tableOf(attrs map[uint16][]byte) int {
 	return unix.RT_TABLE_MAIN
 }
 
-// Entries returns the unicast routes of all tables whose destination wanted selects. It resolves nexthop objects.
+// Entries returns the unicast routes of all tables but SteeringTable whose destination wanted selects. It resolves nexthop objects.
 func Entries(wanted func(netip.Prefix) bool) ([]Entry, error) {
 	all, err := nldump.Retry(func() ([]Entry, error) { return entries(wanted) })
 	if err != nil {
@@ -90,7 +100,7 @@ func entries(wanted func(netip.Prefix) bool) (all []Entry, err error) {
 			dst = netip.IPv6Unspecified()
 		}
 		e := Entry{Key: Key{netip.PrefixFrom(dst, int(msg.Dst_len)), tableOf(attrs)}}
-		if !wanted(e.Dst) {
+		if e.Table == SteeringTable || !wanted(e.Dst) {
 			return true
 		}
 		if oif := attrs[unix.RTA_OIF]; oif != nil {

@@ -20,6 +20,8 @@ type Flow struct {
 	Src  netip.Addr // the zero Addr leaves the choice to the kernel
 	Dst  netip.Addr // its zone names the outgoing device
 	Port uint16     // destination port of UDP; 0 = ask by addresses alone
+
+	mark uint32
 }
 
 // Route is how the kernel sends a Flow.
@@ -124,6 +126,9 @@ func query(f Flow, device int, flags uint32) ([]byte, error) {
 	if f.Port != 0 {
 		req.AddData(nl.NewRtAttr(unix.RTA_IP_PROTO, []byte{unix.IPPROTO_UDP}))
 		req.AddData(nl.NewRtAttr(unix.RTA_DPORT, binary.BigEndian.AppendUint16(nil, f.Port)))
+	}
+	if f.mark != 0 {
+		req.AddData(nl.NewRtAttr(unix.RTA_MARK, nl.Uint32Attr(f.mark)))
 	}
 	if device != 0 {
 		req.AddData(nl.NewRtAttr(unix.RTA_OIF, nl.Uint32Attr(uint32(device))))

@@ -215,7 +215,7 @@ func (a *Applier) pass(routes bool) (active bool) {
 
 // writeRoutes reads the Uplinks into s, and writes its routes. A dump takes long on a router, so a host without routes skips it.
 func (a *Applier) writeRoutes(s *Spec) {
-	have, uplinks, err := readRouting(!a.noRoutes || len(s.routes().routes) > 0)
+	have, foreign, err := readRouting(!a.noRoutes || len(s.routes().routes) > 0)
 	if err != nil {
 		a.routeErrors = map[part]error{}
 		for p := range a.known {
@@ -226,7 +226,7 @@ func (a *Applier) writeRoutes(s *Spec) {
 		delete(a.routeErrors, policyPart)
 		return
 	}
-	s.Uplinks = uplinks
+	s.Uplinks, s.steeringPriority = foreign.uplinks, foreign.steeringPriority
 	want := s.routes()
 	if !HasIPv6() {
 		want = want.withoutIPv6()

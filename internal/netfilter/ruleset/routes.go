@@ -25,6 +25,8 @@ const (
 
 	// reservedPart is not in the Spec: see Reserve.
 	reservedPart part = "reserved"
+	// steeringPart has no nftables rules.
+	steeringPart part = "steering"
 )
 
 // route is a route that this package owns.
@@ -32,7 +34,9 @@ type route struct {
 	routeKey
 	kind, protocol int
 	via            netip.Addr
-	device         int // the index; only for unix.RTN_UNICAST
+	device         int        // the index; only for unix.RTN_UNICAST
+	source         netip.Addr // only for steering, like mtu
+	mtu            int
 }
 
 // routeKey identifies a route in the kernel.
@@ -47,6 +51,8 @@ func (r *route) part() (_ part, ok bool) {
 	switch {
 	case r.table == encryptedTable:
 		return clusterPart, r.protocol == lastingProtocol || r.protocol == reservedProtocol
+	case r.table == lookup.SteeringTable:
+		return steeringPart, r.protocol == lastingProtocol
 	case r.table != unix.RT_TABLE_MAIN:
 		return "", false
 	case r.protocol == blockProtocol && r.metric > firstMetric:
@@ -60,11 +66,15 @@ type rule struct {
 	family, priority, protocol int
 	mark                       uint32 // 0 = all packets
 	table                      int
-	suppress                   int // routes with a prefix up to this length do not count; 0 = all count
+	suppress                   int      // routes with a prefix up to this length do not count; 0 = all count
+	match                      selector // only for steering
 }
 
 // part is as route.part.
 func (r *rule) part() (_ part, ok bool) {
+	if r.table == lookup.SteeringTable {
+		return steeringPart, r.protocol == lastingProtocol
+	}
 	if r.mark != 0 {
 		return uplinksPart, r.protocol == lastingProtocol && r.mark-firstUplinkMark < maxUplinks
 	}
@@ -97,6 +107,7 @@ func (s *Spec) routes() (out routing) {
 		out.instead(rule{family: familyOf(u.Source.Addr()), priority: u.Priority, mark: firstUplinkMark + uint32(i), table: u.Table})
 	}
 	out.closeEncrypted(&s.Cluster)
+	out.steer(&s.Steering, s.steeringPriority)
 	return out
 }
 
@@ -119,7 +130,9 @@ func (o *routing) blocks(n *Routed) {
 	}
 	for _, block := range slices.SortedFunc(maps.Keys(n.Remote), netip.Prefix.Compare) {
 		if !slices.Contains(n.Blocks, block) {
-			o.routes = append(o.routes, route{key(block), unix.RTN_UNICAST, blockProtocol, n.Remote[block], n.Index})
+			o.routes = append(o.routes, route{
+				routeKey: key(block), kind: unix.RTN_UNICAST, protocol: blockProtocol, via: n.Remote[block], device: n.Index,
+			})
 		}
 	}
 }
@@ -188,6 +201,9 @@ func diffRouting(have, want routing, include func(part) bool) (c routingChange) 
 	for _, r := range want.rules {
 		if !counts(r.part()) {
 			continue
+		}
+		if r.table == lookup.SteeringTable && slices.Contains(have.rules, r) {
+			continue // their order does not matter
 		}
 		g, at := group{r.family, r.priority}, slices.Index(have.rules, r)
 		if at >= next[g] {

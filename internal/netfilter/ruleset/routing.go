@@ -20,8 +20,14 @@ const defaultMetric6 = 1024
 
 func prefixOf(n *net.IPNet) netip.Prefix { return lookup.Destination(&netlink.Route{Dst: n}) }
 
-// readRouting returns the rules that may be this package's, its routes if routes is set, and the operator's Uplinks.
-func readRouting(routes bool) (have routing, uplinks []Uplink, err error) {
+// foreignRules is what follows from the routing rules of other programs.
+type foreignRules struct {
+	uplinks          []Uplink
+	steeringPriority int
+}
+
+// readRouting returns the rules that may be this package's, its routes if routes is set, and what follows from the other rules.
+func readRouting(routes bool) (have routing, foreign foreignRules, err error) {
 	have.routes, err = nldump.Retry(func() (own []route, err error) {
 		if !routes {
 			return nil, nil
@@ -34,6 +40,9 @@ func readRouting(routes bool) (have routing, uplinks []Uplink, err error) {
 			if via, ok := netip.AddrFromSlice(r.Gw); ok {
 				found.via, found.device = via.Unmap(), r.LinkIndex
 			}
+			if r.Table == lookup.SteeringTable {
+				found.readSteered(&r)
+			}
 			if _, ours := found.part(); ours {
 				own = append(own, found)
 			}
@@ -42,26 +51,31 @@ func readRouting(routes bool) (have routing, uplinks []Uplink, err error) {
 		return own, err
 	})
 	if err != nil {
-		return have, nil, fmt.Errorf("list the routes: %w", err)
+		return have, foreign, fmt.Errorf("list the routes: %w", err)
 	}
+	foreign.steeringPriority = lastSteeringPriority
 	for _, family := range []int{unix.AF_INET, unix.AF_INET6} {
 		rules, err := nldump.Retry(func() ([]netlink.Rule, error) { return netlink.RuleList(family) })
 		if err != nil && !errors.Is(err, unix.EOPNOTSUPP) && !errors.Is(err, unix.EAFNOSUPPORT) { // a kernel may lack policy routing or IPv6
-			return have, nil, fmt.Errorf("list the routing rules: %w", err)
+			return have, foreign, fmt.Errorf("list the routing rules: %w", err)
 		}
+		foreign.steeringPriority = min(foreign.steeringPriority, steeringPriority(rules))
 		for _, r := range rules {
+			found := rule{family, max(r.Priority, 0), int(r.Protocol), r.Mark, r.Table, max(r.SuppressPrefixlen, 0), selectorOf(&r)}
 			plain := r.Dst == nil && r.IifName == "" && r.OifName == "" && r.Tos == 0 && !r.Invert && r.IPProto == 0 && r.Dport == nil && r.Sport == nil && r.UIDRange == nil
 			switch {
+			case r.Table == lookup.SteeringTable:
+				have.rules = append(have.rules, found)
 			case !plain:
 			case r.Src == nil:
-				have.rules = append(have.rules, rule{family, max(r.Priority, 0), int(r.Protocol), r.Mark, r.Table, max(r.SuppressPrefixlen, 0)})
+				have.rules = append(have.rules, found)
 			case r.Mark == 0 && r.SuppressPrefixlen < 0 && r.Priority > 0 && r.Priority <= encryptedPriority &&
 				!slices.Contains([]int{unix.RT_TABLE_UNSPEC, unix.RT_TABLE_MAIN, unix.RT_TABLE_LOCAL}, r.Table):
-				uplinks = append(uplinks, Uplink{prefixOf(r.Src), r.Table, r.Priority})
+				foreign.uplinks = append(foreign.uplinks, Uplink{prefixOf(r.Src), r.Table, r.Priority})
 			}
 		}
 	}
-	return have, uplinks, nil
+	return have, foreign, nil
 }
 
 func (r *route) netlink() *netlink.Route {
@@ -71,6 +85,9 @@ func (r *route) netlink() *netlink.Route {
 	if p, _ := r.part(); p == reservedPart {
 		out.Scope = netlink.SCOPE_LINK
 	}
+	if r.table == lookup.SteeringTable {
+		r.writeSteered(out)
+	}
 	return out
 }
 
@@ -79,6 +96,9 @@ func (r *rule) netlink() *netlink.Rule {
 	out.Family, out.Priority, out.Protocol, out.Mark, out.Table = r.family, r.priority, uint8(r.protocol), r.mark, r.table
 	if r.suppress > 0 {
 		out.SuppressPrefixlen = r.suppress
+	}
+	if r.table == lookup.SteeringTable {
+		r.match.write(out)
 	}
 	return out
 }

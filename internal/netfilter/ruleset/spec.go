@@ -27,6 +27,9 @@ type Spec struct {
 	Uplinks []Uplink
 	// Pods is the network policy of Kubernetes, as enforce.Routed returns it. nil = none.
 	Pods *nft.Ruleset
+
+	Steering         Steering
+	steeringPriority int // the Applier derives it from the rules of the host
 }
 
 // Network is a network on which the host has an interface.

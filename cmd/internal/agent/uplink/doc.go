@@ -11,6 +11,7 @@
 //	admit.go    the checks of a join, on the manager and on the new node
 //	static.go   the same for the peers of static networks
 //	guard.go    the input of the nftables rule
+//	steer.go    the routes for nodes whose best route leaves the allowed underlay
 //	lans.go     the subnets in which a node looks for lost managers
 //	tracker.go  Tracker, which stores the record and applies the scope
 //	choose.go   init, join and `node update`; the view of the host for package advertise

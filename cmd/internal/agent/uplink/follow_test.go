@@ -14,7 +14,7 @@ import (
 
 // describedHost builds a host from statements that are separated by semicolons:
 //
-//	NAME KIND [mac=MAC] [master=NAME] [ADDRESS/BITS...]   an interface, with the routes to its subnets unless "noroute" follows
+//	NAME KIND [mac=MAC] [master=NAME] [down] [ADDRESS/BITS...]   an interface, with the routes to its subnets unless "noroute" follows
 //	PREFIX via|dev NAME... [from=ADDRESS]                 a route; of equal routes the first wins
 func describedHost(text string) *host {
 	type entry struct {
@@ -47,6 +47,8 @@ func describedHost(text string) *host {
 				d.MAC = value
 			case "master":
 				d.master = h.named(value).index
+			case "down":
+				d.down = true
 			case "noroute":
 				routes = routes[:len(routes)-1]
 			default:
@@ -65,6 +67,15 @@ func describedHost(text string) *host {
 			}
 		}
 		return index, to
+	}
+	h.by = func(src, dst netip.Addr, index int) (best route.Alternative, ok bool) {
+		for i, e := range routes {
+			applies := e.Dst.Contains(dst) && (!e.from.IsValid() || e.from == src)
+			if applies && e.Hops[0].Index == index && e.Dst.Bits() > best.Prefix.Bits() {
+				best, ok = route.Alternative{Steered: route.Steered{Dst: dst, Index: index}, Prefix: e.Dst, Metric: uint32(i)}, true
+			}
+		}
+		return best, ok
 	}
 	h.routes = func(wanted func(netip.Prefix) bool) (out []route.Entry) {
 		for _, e := range routes {

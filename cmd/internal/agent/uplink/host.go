@@ -51,6 +51,7 @@ func (l *link) tunnelKind() string {
 type device struct {
 	link
 	index, master int
+	down          bool // or without a carrier
 }
 
 // host is a snapshot of the interfaces, with access to the routes.
@@ -58,6 +59,8 @@ type host struct {
 	devices []*device
 	// match returns the interface and the route by which a datagram leaves. The index is 0 if there is no route.
 	match func(src, dst netip.Addr) (index int, to route.Key)
+	// by returns the best route of a datagram among those of one interface.
+	by func(src, dst netip.Addr, index int) (route.Alternative, bool)
 	// routes lists routes by destination. A router has a million, so the callers avoid it.
 	routes func(wanted func(netip.Prefix) bool) []route.Entry
 }
@@ -126,6 +129,9 @@ func inspect(port uint16, use func(*host)) (failed error) {
 			}
 			return index, to
 		},
+		by: func(src, dst netip.Addr, index int) (route.Alternative, bool) {
+			return route.By(route.Flow{Src: src, Dst: dst, Port: port}, index)
+		},
 		routes: func(wanted func(netip.Prefix) bool) []route.Entry {
 			entries, err := route.Entries(wanted)
 			failed = errors.Join(failed, err)
@@ -135,6 +141,7 @@ func inspect(port uint16, use func(*host)) (failed error) {
 	for _, l := range links {
 		if a := l.Attrs(); !strings.HasPrefix(a.Name, ruleset.DevicePrefix) { // gateway interfaces lead into the overlay
 			d := &device{link: link{Name: a.Name, Kind: l.Type(), Tunnel: isTunnel(l), MAC: a.HardwareAddr.String(), Addresses: assigned[a.Index]}, index: a.Index, master: a.MasterIndex}
+			d.down = a.Flags&net.FlagRunning == 0
 			if a.Flags&net.FlagLoopback != 0 {
 				d.Kind = kindLoopback
 			}

@@ -19,6 +19,8 @@ type record struct {
 	Missing []netip.Addr  `json:"missing,omitempty"` // addresses that the operator named and no interface has had yet
 	// Awaited is the address of a node that only the default route led to when the links were recorded. See corrected.
 	Awaited netip.Addr `json:"awaited,omitzero"`
+	// ByDefault has the addresses of nodes that a default route of the allowed underlay has led to. See isOtherUplink.
+	ByDefault []netip.Addr `json:"by_default,omitempty"`
 }
 
 // path is a route that led to a node by an allowed interface.

@@ -197,15 +197,16 @@ func (t *Tracker) membership() (m membership) {
 
 func (t *Tracker) refresh() error {
 	var (
-		next    *record
-		scope   *route.Scope
-		devices []*device
+		next     *record
+		scope    *route.Scope
+		devices  []*device
+		steering ruleset.Steering
 	)
 	m := t.membership()
 	if m.id != "" || len(t.cfg.Static) > 0 || !t.cfg.Allowed.IsZero() {
 		err := inspect(t.cfg.Port(), func(h *host) {
 			next, scope = t.derive(h, t.recordOf(h, m), m)
-			devices = h.devices
+			devices, steering = h.devices, t.steering(h, next, scope, m)
 		})
 		if t.health.Set(inspectCheck, "", err); err != nil {
 			return err
@@ -217,6 +218,7 @@ func (t *Tracker) refresh() error {
 	t.record, t.devices, t.nodes = next, devices, m.others
 	replicaIsLost := m.id != "" && t.cfg.Cluster.Tables().Index() == 0 // the rule in the kernel knows the peers
 	if t.cfg.Rules != nil && !replicaIsLost {
+		t.health.Set(steerCheck, "", t.cfg.Rules.SetSteering(steering))
 		t.health.Set(guardCheck, "", t.cfg.Rules.SetUnderlay(t.guard(devices, next, scope, m)))
 	}
 	if !scope.Equal(t.scope) {
