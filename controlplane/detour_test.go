@@ -44,3 +44,21 @@ func TestChangesThroughAnotherManager(t *testing.T) {
 		b.propose(remove(w.id(), true)) // b keeps the rights of a manager
 	})
 }
+
+// A manager that is lost just before its promotion must not take the quorum with it.
+func TestLostManagerGetsNoVote(t *testing.T) {
+	for delay := 2 * time.Second; delay < 4*time.Second; delay += 450 * time.Millisecond {
+		virtual(t, func(t *testing.T, s *site) {
+			s.sources = true
+			a, b := s.host(), s.host()
+			b.join("b", a.init("a").Manager, a)
+			time.Sleep(delay)
+			s.cutOff(b)
+			before := fmt.Sprint(a.raft().Raft.Servers())
+			time.Sleep(10 * time.Second)
+			if after := fmt.Sprint(a.raft().Raft.Servers()); after != before {
+				t.Errorf("lost after %v, the servers change from %s to %s", delay, before, after)
+			}
+		})
+	}
+}

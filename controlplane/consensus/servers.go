@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // maxBehind is how many entries a non-voter may lag and still count as caught up.
@@ -203,6 +205,7 @@ func (s *session) autopilot(ctx context.Context) {
 // promote promotes at most one eligible non-voter and reports whether any non-voters exist.
 func (s *session) promote(ctx context.Context, term uint64, since map[string]time.Time) (any bool) {
 	cfg := &s.r.cfg
+	wanted := func(id string) bool { return cfg.WantVoter == nil || cfg.WantVoter(id) }
 	now := time.Now()
 	for _, x := range s.servers() {
 		any = any || !x.Voter
@@ -214,8 +217,11 @@ func (s *session) promote(ctx context.Context, term uint64, since map[string]tim
 		if _, known := since[x.ID]; !known {
 			since[x.ID] = now
 		}
-		if now.Sub(since[x.ID]) < cfg.StabilizeTime || cfg.WantVoter != nil && !cfg.WantVoter(x.ID) {
+		if now.Sub(since[x.ID]) < cfg.StabilizeTime || !wanted(x.ID) {
 			continue
+		}
+		if !s.answersAgain(ctx, x.ID, term) || !wanted(x.ID) { // it may have been demoted meanwhile
+			return true
 		}
 		bounded, cancel := context.WithTimeout(ctx, cfg.Timing.rpcTimeout())
 		err := s.await(bounded, func() error {
@@ -230,4 +236,14 @@ func (s *session) promote(ctx context.Context, term uint64, since map[string]tim
 		return true // one at a time, because each promotion changes the quorum
 	}
 	return any
+}
+
+// answersAgain waits for a server's next response. Its last one may be seconds old, and a sole voter that promotes a lost server has no
+// quorum left to undo that.
+func (s *session) answersAgain(ctx context.Context, id string, term uint64) bool {
+	const pollEvery = 5 * time.Millisecond
+	asked := time.Now()
+	ctx, cancel := context.WithTimeout(ctx, s.r.cfg.Timing.Election)
+	defer cancel()
+	return loop.Until(ctx, pollEvery, func() bool { return s.trans.of(id, term).contact.After(asked) })
 }
