@@ -9,6 +9,7 @@ import (
 	"io"
 	"log/slog"
 	"slices"
+	"time"
 
 	"github.com/overlayd/overlayd/cmd/internal/agent"
 	"github.com/overlayd/overlayd/cmd/internal/agent/advertise"
@@ -20,6 +21,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // Service implements the cluster API.
@@ -78,8 +80,26 @@ func (s *Service) Join(ctx context.Context, req *overlaydv1.JoinRequest) (*overl
 	if problem == "" {
 		problem = s.natProblem(ctx)
 	}
+	if problem == "" && res.Node.Role == api.RoleManager {
+		problem = s.awaitVote(ctx, res.Node.Id)
+	}
 	res.Node.Problem = cmp.Or(problem, res.Node.Problem)
 	return res, nil
+}
+
+// awaitVote waits until a new manager votes, because the operator counts on it once join returns. It returns a problem if that takes
+// too long.
+func (s *Service) awaitVote(ctx context.Context, id string) (problem string) {
+	const voteTime, pollEvery = 10 * time.Second, 100 * time.Millisecond
+	ctx, cancel := context.WithTimeout(ctx, voteTime)
+	defer cancel()
+	votes := func() bool {
+		return slices.ContainsFunc(s.raft(ctx, raftTime).Servers, func(x controlplane.RaftServer) bool { return x.ID == id && x.Voter })
+	}
+	if loop.Until(ctx, pollEvery, votes) {
+		return ""
+	}
+	return "this manager does not vote yet: see `overlayctl cluster status`"
 }
 
 // join makes one attempt, with the addresses that the host has now.
