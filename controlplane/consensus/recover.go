@@ -170,7 +170,8 @@ func salvage(from, to string, base found) (lost, err error) {
 		if lost != nil {
 			return nil, fmt.Errorf("nothing in it can be used: %w", lost)
 		}
-		return nil, errors.New("this node was not a manager: it has neither a log nor a snapshot")
+		return nil, errors.New("it has neither a log nor a snapshot, so this node was not a manager or has lost them: " +
+			"recover on another manager, or restore a backup; the replica cannot replace them, because it lacks the CA's key")
 	}
 	// The vote need not be copied: no other server remains, and the next election starts a new term.
 	return lost, out.SetUint64([]byte(keyTerm), term)

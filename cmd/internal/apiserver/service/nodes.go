@@ -359,6 +359,10 @@ func (s *Service) examine(ctx context.Context) (*overlaydv1.ClusterStatus, []*ov
 		findings = append(s.addressChanged(self), findings...)
 	}
 	switch {
+	case voters == 0 && raftErr == nil && !st.Quorum:
+		add(api.WeightLoss, "managers", "no manager that answers has a usable Raft log, so changes fail: start the other managers; "+
+			"if there are none, fix what `overlayctl cluster status` on the manager reports, or try `overlayctl cluster recover`; "+
+			"if its log is lost, run `overlayctl leave --destroy-cluster` there and restore a backup; forwarding continues")
 	case voters == 0:
 	case !st.Quorum && reached <= voters/2:
 		add(api.WeightLoss, "managers", "%d of %d managers are reachable, and changes need %d: %srepair managers, or run `overlayctl cluster recover` on one that is left if the others are lost for good; forwarding continues", reached, voters, voters/2+1, unheard)
