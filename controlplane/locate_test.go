@@ -18,7 +18,12 @@ func (s *site) renumber(all ...*host) {
 		unused := s.host()
 		unused.halt()
 		h.moveTo(unused.addr)
-		h.until("the membership to run", func() error { _, err := h.current(); return err })
+		h.until("the ports to open", func() error {
+			if h.member.Load().peers.Gossip() == nil { // it starts after the control port
+				return errors.New("gossip does not run")
+			}
+			return nil
+		})
 	}
 }
 
@@ -28,6 +33,7 @@ func (h *host) locates(other *host) bool {
 	if err != nil {
 		h.t.Fatal(err)
 	}
+	h.t.Logf("%v finds %v", h.addr, found[0])
 	return found[0].Problem == ""
 }
 
