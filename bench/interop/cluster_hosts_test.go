@@ -15,12 +15,13 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// inBothFamilies runs a test on two hosts of one LAN. lease returns an address of that LAN, where the hosts have 1 and 2.
-func inBothFamilies(t *testing.T, test func(t *testing.T, d *duo, lease func(int) netip.Prefix)) {
+// onOneLAN runs a test on two hosts of one LAN. lease returns an address of that LAN, where the hosts have 1 and 2.
+func onOneLAN(t *testing.T, families []lab.Family, test func(t *testing.T, d *duo, lease func(int) netip.Prefix)) {
 	linktest.Need(t, "ip", "nft")
-	for family, format := range map[lab.Family]string{lab.IPv4: "192.0.2.%d/24", lab.IPv6: "2001:db8::%d/64"} {
+	formats := map[lab.Family]string{lab.IPv4: "192.0.2.%d/24", lab.IPv6: "2001:db8::%d/64"}
+	for _, family := range families {
 		t.Run(fmt.Sprint(family), func(t *testing.T) {
-			lease := func(n int) netip.Prefix { return netip.MustParsePrefix(fmt.Sprintf(format, n)) }
+			lease := func(n int) netip.Prefix { return netip.MustParsePrefix(fmt.Sprintf(formats[family], n)) }
 			all, l := members(t, family, 2, func(sc *lab.Scenario) {
 				sc.Topology = lab.Bridged
 				for i := range sc.Hosts {
@@ -55,7 +56,7 @@ func (m *member) awaitText(want string, args ...string) (out string) {
 
 // The worker gets a second interface on its LAN, with a better route.
 func TestCableBesideWiFi(t *testing.T) {
-	inBothFamilies(t, func(t *testing.T, d *duo, lease func(int) netip.Prefix) {
+	onOneLAN(t, []lab.Family{lab.IPv4, lab.IPv6}, func(t *testing.T, d *duo, lease func(int) netip.Prefix) {
 		steered := func(want bool) {
 			t.Helper()
 			settled(t, fmt.Sprint("steering to be ", want), func() (bool, string) {
@@ -105,8 +106,13 @@ func (d *duo) renumber(t *testing.T, lease func(int) netip.Prefix) {
 	}
 }
 
+//test:soak
 func TestNewLeasesForAllHosts(t *testing.T) {
-	inBothFamilies(t, func(t *testing.T, d *duo, lease func(int) netip.Prefix) {
+	families := []lab.Family{lab.IPv4}
+	if os.Getenv("OVERLAYD_SOAK") != "" {
+		families = append(families, lab.IPv6)
+	}
+	onOneLAN(t, families, func(t *testing.T, d *duo, lease func(int) netip.Prefix) {
 		d.renumber(t, lease)
 		d.manager.awaitText(lease(102).Addr().String(), "node", "ls")
 		meet(t, d.plain[:])
