@@ -14,7 +14,7 @@ import (
 )
 
 // PodFile returns the path of the file with the policy.World of Kubernetes, given that of the daemon's socket. Like the pods, the file
-// outlasts both programs but not a reboot. Release 0.4.0 reads and writes it too: see docs/adr/0060-pod-changes-go-through-a-journal.md.
+// outlasts both programs but not a reboot. Release 0.4.0 reads and writes it too: see docs/adr/0059-pod-changes-go-through-a-journal.md.
 func PodFile(socket string) string { return filepath.Join(filepath.Dir(socket), "pod-policy-1.json") }
 
 // podFile is the content of that file. Release 0.4.0 knows only World.
