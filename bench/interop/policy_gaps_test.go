@@ -40,7 +40,9 @@ func TestPolicyAcrossTheCluster(t *testing.T) {
 	p.add("web", s.add(worker, "blue", "web", ""))
 	const file = "{network: blue_swarm, policies: [{name: db, select: %s, ingress: [{from: [web], ports: [5432/tcp]}]}]}"
 
-	manager.says(fmt.Sprintf(file, "tier=db"), `^Policy db of network blue would be created. select tier=db matches db peer web matches web$`, "policy", "apply", "--dry-run", "-")
+	const plan = `^Policy db of network blue would be created. select tier=db matches db peer web matches web ` +
+		`warning: this command would raise the cluster version from 4 to 5: after that, nodes cannot go back to 0.3.0$`
+	manager.says(fmt.Sprintf(file, "tier=db"), plan, "policy", "apply", "--dry-run", "-")
 	const nothing = `policy db of network blue protects nothing, because no container matches "teir=db"`
 	manager.says(fmt.Sprintf(file, "teir=db"), "matches nothing .*warning: "+nothing, "policy", "apply", "-")
 	manager.says("", nothing, "policy", "list")
