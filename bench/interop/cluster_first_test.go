@@ -7,12 +7,12 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/google/nftables"
-	"golang.org/x/sys/unix"
 
 	lab "github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/controlplane"
@@ -32,6 +32,31 @@ const (
 	// firstAnswer is the timeout for a container's first packets. It can be long, because a lost packet never arrives.
 	firstAnswer = 10 * time.Second
 )
+
+// handshakeOnce drops each repeated SYN and SYN-ACK. A lost one then fails the connection, and one that a busy host holds for a second
+// does not.
+const handshakeOnce = `table inet once {
+	set sent4 { typeof ip daddr . tcp sport . tcp dport; flags dynamic; size 1000; }
+	set sent6 { typeof ip6 daddr . tcp sport . tcp dport; flags dynamic; size 1000; }
+	chain output {
+		type filter hook output priority filter
+		tcp flags & syn == 0 accept
+		ip daddr . tcp sport . tcp dport @sent4 drop
+		ip6 daddr . tcp sport . tcp dport @sent6 drop
+		add @sent4 { ip daddr . tcp sport . tcp dport }
+		add @sent6 { ip6 daddr . tcp sport . tcp dport }
+	}
+}`
+
+// solicitOnce does the same for ARP and neighbour discovery: the container repeats neither before firstAnswer has passed.
+func (c *newcomer) solicitOnce() error {
+	interval := fmt.Append(nil, (2 * firstAnswer).Milliseconds())
+	return c.Do(func() error {
+		return errors.Join(
+			os.WriteFile("/proc/sys/net/ipv4/neigh/eth0/retrans_time_ms", interval, 0),
+			os.WriteFile("/proc/sys/net/ipv6/neigh/eth0/retrans_time_ms", interval, 0))
+	})
+}
 
 // TestFirstPackets runs one container on one host and starts 49 on two others at once. Right after `endpoint add`, each
 // exchanges traffic with the first container and with its predecessor. No packet may be lost. Gossip is off, so only
@@ -54,6 +79,7 @@ func TestFirstPackets(t *testing.T) {
 	containers := make([]*newcomer, count)
 	for i := range containers {
 		containers[i] = newNewcomer(t, i)
+		shell(t, containers[i], "nft '"+handshakeOnce+"'")
 	}
 	var (
 		mu       sync.Mutex
@@ -65,8 +91,13 @@ func TestFirstPackets(t *testing.T) {
 		_, errs, code := m.try("endpoint", "add", network, "--netns", c.name, "--ip", c.ips[0].String(), "--ip", c.ips[1].String())
 		if code != 0 {
 			t.Errorf("%s: %s", c.name, errs)
+			return false
 		}
-		return code == 0
+		err := c.solicitOnce()
+		if err != nil {
+			t.Errorf("%s: %v", c.name, err)
+		}
+		return err == nil
 	}
 	first := containers[0]
 	if !add(all[2], first) {
@@ -161,22 +192,6 @@ func (c *newcomer) greet(to netip.Addr) error {
 	}
 	defer tcp.Close()
 	defer udp.Close()
-	raw, err := tcp.(*net.TCPConn).SyscallConn()
-	if err != nil {
-		return err
-	}
-	var again uint32
-	if cerr := raw.Control(func(fd uintptr) {
-		var info *unix.TCPInfo
-		if info, err = unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
-			again = info.Total_retrans
-		}
-	}); cerr != nil || err != nil {
-		return errors.Join(cerr, err)
-	}
-	if again != 0 {
-		return fmt.Errorf("the connection took %d retransmissions", again)
-	}
 	if err := udp.SetReadDeadline(time.Now().Add(firstAnswer)); err != nil {
 		return err
 	}
