@@ -22,7 +22,8 @@ func (n *Node) Announce(ctx context.Context, to *statev1.Node, b *statev1.Batch)
 	if err != nil {
 		return err
 	}
-	if _, err = peer.Ask(ctx, m.peers.Node(to, peer.CallTimeout), peer.Conn.Announce, b); connect.CodeOf(err) == connect.CodeUnimplemented {
+	_, err = peer.Ask(ctx, m.peers.Node(to, peer.CallTimeout), peer.Conn.Announce, b)
+	if connect.CodeOf(err) == connect.CodeUnimplemented {
 		return nil
 	}
 	return err

@@ -34,7 +34,8 @@ func (n *Node) freshSecrets(ctx context.Context) (s *manager.Server, secrets *st
 		return nil, nil, err
 	}
 	secrets, err = peer.Retry(ctx, func() (_ *statev1.Secrets, err error) {
-		if s, err = n.server(); err != nil {
+		s, err = n.server()
+		if err != nil {
 			return nil, err
 		}
 		return s.FreshSecrets(ctx)
@@ -84,7 +85,8 @@ func (n *Node) Authority(ctx context.Context) (Authority, error) {
 	out := Authority{Digest: m.creds.Load().Issuer()}
 	if s := m.manager.Working(); s != nil {
 		secrets := s.Store.Secrets()
-		if out.Step = manager.Step(secrets); out.Step != "" {
+		out.Step = manager.Step(secrets)
+		if out.Step != "" {
 			out.Waiting, out.SkipUnreachable = s.Waiting(ctx, secrets, false), secrets.Succession.SkipUnreachable
 		}
 	}

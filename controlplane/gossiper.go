@@ -61,7 +61,8 @@ func (g *gossiper) open() (err error) {
 	}
 	// Keys that were fetched meanwhile found no instance to go to. The file's lock keeps further ones out.
 	g.file.set(func(l *local) {
-		if err = opened.SetKeys(l.GossipKeys); err == nil {
+		err = opened.SetKeys(l.GossipKeys)
+		if err == nil {
 			g.peers.SwapGossip(opened)
 		}
 	})

@@ -233,7 +233,8 @@ func (s services) Yield(ctx context.Context, req *peerv1.YieldRequest) (*peerv1.
 	}
 	prefixes := make([]netip.Prefix, len(req.Prefixes))
 	for i, text := range req.Prefixes {
-		if prefixes[i], err = netip.ParsePrefix(text); err != nil {
+		prefixes[i], err = netip.ParsePrefix(text)
+		if err != nil {
 			return nil, connect.NewError(connect.CodeInvalidArgument, err)
 		}
 	}

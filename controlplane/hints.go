@@ -14,7 +14,8 @@ func (n *Node) SetHints(nodes []*overlaydv1.NodeHint) error {
 	hints := make(map[string]peer.Hint, len(nodes))
 	for _, x := range nodes {
 		a, err := netip.ParseAddr(x.Address)
-		if a = a.Unmap(); err != nil || a.Zone() != "" || a.IsUnspecified() || a.IsMulticast() {
+		a = a.Unmap()
+		if err != nil || a.Zone() != "" || a.IsUnspecified() || a.IsMulticast() {
 			return fmt.Errorf("%.60q is not the address of a host: give a unicast IP address without a port or a zone", x.Address)
 		}
 		hints[x.Id] = peer.Hint{Address: a, Manager: x.Manager}

@@ -93,7 +93,8 @@ func (l *local) save(file string) error {
 	if err := json.Unmarshal(b, &all); err != nil { // overwrites the known keys
 		return err
 	}
-	if b, err = json.MarshalIndent(all, "", "  "); err != nil {
+	b, err = json.MarshalIndent(all, "", "  ")
+	if err != nil {
 		return err
 	}
 	return durable.Write(file, durable.Bytes(append(b, '\n')))

@@ -133,7 +133,8 @@ func (m *member) run(ctx context.Context, started chan<- error) (err error) {
 	group.Go(func() error { <-ctx.Done(); return server.Close() })
 	group.Go(func() error { return m.manager.Accept(ctx, listener.Protocol(peer.ProtocolRaft)) })
 
-	if err = m.gossip.open(); err == nil {
+	err = m.gossip.open()
+	if err == nil {
 		group.Go(func() error { return m.gossip.run(ctx) })
 		err = m.begin(ctx)
 	}
@@ -154,7 +155,8 @@ func (m *member) run(ctx context.Context, started chan<- error) (err error) {
 			group.Go(func() error { m.answerBeacons(ctx); return nil })
 		}
 		group.Go(func() error {
-			if loop.Wait(ctx, m.gone, loop.Idle); ctx.Err() == nil {
+			loop.Wait(ctx, m.gone, loop.Idle)
+			if ctx.Err() == nil {
 				return errGone
 			}
 			return nil
@@ -194,7 +196,8 @@ func (m *member) startRaft(ctx context.Context) {
 	if m.creds.Load().Role() == statev1.Role_ROLE_MANAGER {
 		err = m.manager.Start(ctx)
 	}
-	if m.manager.Report(err); err != nil {
+	m.manager.Report(err)
+	if err != nil {
 		time.AfterFunc(raftRetry, m.raftDue.Notify)
 	}
 }

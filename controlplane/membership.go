@@ -176,7 +176,8 @@ func (n *Node) Join(ctx context.Context, token string, remotes []string, o Optio
 	if err != nil {
 		return nil, fmt.Errorf("the certificate that the manager issued: %w", err)
 	}
-	if creds, _, err = creds.Follow(res.Authorities); err != nil {
+	creds, _, err = creds.Follow(res.Authorities)
+	if err != nil {
 		return nil, err
 	}
 	if creds.NodeID() != l.NodeID {
@@ -263,7 +264,8 @@ func joinAny(ctx context.Context, network *wire.Network, t identity.Token, remot
 		}
 		return res, err
 	})
-	if err = cmp.Or(err, final); err != nil {
+	err = cmp.Or(err, final)
+	if err != nil {
 		return nil, err
 	}
 	return res, t.VerifyCA(res.CaCertificate)
@@ -392,7 +394,8 @@ func (n *Node) newLocal(o Options) (*local, error) {
 	name := o.Name
 	if name == "" {
 		var err error
-		if name, err = os.Hostname(); err != nil {
+		name, err = os.Hostname()
+		if err != nil {
 			return nil, fmt.Errorf("read the host name: %w", err)
 		}
 		name = plainName(name)

@@ -128,7 +128,8 @@ func (n *Node) Run(ctx context.Context) error {
 			err = m.run(ctx, a.started)
 		}
 		if errors.Is(err, clone.ErrClone) && n.member.Load() != nil {
-			if m.clones.StandAside(ctx, m.gone); ctx.Err() != nil {
+			m.clones.StandAside(ctx, m.gone)
+			if ctx.Err() != nil {
 				return nil
 			}
 			err = errGone
@@ -206,7 +207,8 @@ func (n *Node) start(ctx context.Context, m *member) error {
 func (n *Node) forget() error {
 	// Delete node.json first, so that a crash does not leave a partial membership.
 	err := errors.Join(os.RemoveAll(n.cfg.localFile()), os.RemoveAll(n.cfg.identityDir()), os.RemoveAll(n.cfg.raftDir()))
-	if err = errors.Join(err, n.replica.Clear(func() { n.member.Store(nil) })); err != nil {
+	err = errors.Join(err, n.replica.Clear(func() { n.member.Store(nil) }))
+	if err != nil {
 		return fmt.Errorf("delete the membership data: %w", err)
 	}
 	return nil

@@ -40,7 +40,8 @@ func (c *Config) usePort(l *local, o Options, port uint16) error {
 			return err
 		}
 	}
-	if l.VXLANPort = 0; c.VXLANPort == 0 && port != DefaultVXLANPort {
+	l.VXLANPort = 0
+	if c.VXLANPort == 0 && port != DefaultVXLANPort {
 		l.VXLANPort = port
 	}
 	l.Version = c.localVersion(l)

@@ -39,7 +39,8 @@ func (v *VTEP) Apply(specs ...NetworkSpec) []NetworkResult {
 	var newPeers []string
 	for i := range specs {
 		j := &job{spec: &specs[i], n: v.list.get(specs[i].Name)}
-		switch jobs = append(jobs, j); {
+		jobs = append(jobs, j)
+		switch {
 		case j.n == nil && j.spec.Partial:
 			j.Err = fmt.Errorf("%w: %s: it needs a spec with all mappings", ErrNoNetwork, j.spec.Name)
 		case j.n == nil:
@@ -90,7 +91,8 @@ func (v *VTEP) Prune(keep []addr.VNI) error {
 	var errs []error
 	keep = slices.AppendSeq(slices.Clone(keep), maps.Values(v.lifecycle.failed))
 	for _, n := range v.list.all() {
-		if errs = append(errs, v.attacher.detachUnwanted(n)); n.routed.Load() != nil {
+		errs = append(errs, v.attacher.detachUnwanted(n))
+		if n.routed.Load() != nil {
 			keep = append(keep, n.cfg.VNI)
 		}
 	}

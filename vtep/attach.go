@@ -226,7 +226,8 @@ func (at *attacher) connect(n *network, spec sandbox.Spec, mode sandbox.Mode) (c
 	old, ips := n.sandbox.Get(spec.ID), addressesOf(spec.Addresses)
 	moved := newAddresses(n, spec.MAC, ips)
 	undo := n.stations.Swap(n.fwd, spec.MAC, fdb.Local, ips, spec.Permit)
-	if created, err = n.sandbox.Attach(spec, mode); err != nil {
+	created, err = n.sandbox.Attach(spec, mode)
+	if err != nil {
 		undo()
 		return false, err
 	}
@@ -296,7 +297,8 @@ func (at *attacher) status(n *network, i *sandbox.Interface) Attached {
 		Gateways: slices.Clone(i.Gateways), Permit: i.Permit, Router: i.Router, MTU: i.MTU, Problem: i.Problem, Gone: i.Problem == sandbox.Gone,
 	}
 	var missing error
-	if a.Published, missing = at.egress.Published(n.cfg.VNI, i.ID); missing != nil && !a.Gone {
+	a.Published, missing = at.egress.Published(n.cfg.VNI, i.ID)
+	if missing != nil && !a.Gone {
 		a.Problem = joinProblems(a.Problem, missing.Error())
 	}
 	return a

@@ -19,7 +19,8 @@ func (v *VTEP) AddNetwork(n Network) error {
 	v.change.Lock()
 	defer v.change.Unlock()
 	j := &job{spec: &NetworkSpec{Network: n}}
-	if v.lifecycle.add([]*job{j}); j.Err != nil {
+	v.lifecycle.add([]*job{j})
+	if j.Err != nil {
 		return fmt.Errorf("adding network %q: %w", n.Name, j.Err)
 	}
 	v.guessEndOfRestart(j.n.sandbox != nil && j.n.sandbox.Adopted)
@@ -172,7 +173,8 @@ func (v *VTEP) guessEndOfRestart(adopted bool) {
 		if g := n.sandbox.Gateway(); g != nil {
 			attached[g.Device] = true
 			ids, failed := n.unclaimed()
-			if err = errors.Join(err, failed); len(ids) > 0 {
+			err = errors.Join(err, failed)
+			if len(ids) > 0 {
 				return
 			}
 		}

@@ -49,7 +49,8 @@ func (c *counters) addDrops(n *network, fresh map[forward.DropReason]guard.Count
 
 func (c *counters) newlyGuarded(n *network) (map[forward.DropReason]guard.Count, error) {
 	fresh, err := n.guarded.since(func() (read ruleCounters, err error) {
-		if read.byReason, err = n.sandbox.Rules.Counts(); read.byReason[forward.SourceSpoofed].Frames > 0 {
+		read.byReason, err = n.sandbox.Rules.Counts()
+		if read.byReason[forward.SourceSpoofed].Frames > 0 {
 			read.byMAC, err = n.sandbox.Rules.Strangers()
 		}
 		return read, err

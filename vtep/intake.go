@@ -53,13 +53,15 @@ func (w *worker) intake(l *fq.Lane, r batchReader) error {
 		keepsUp := !b.more() && w.queue.Empty() && (fq.IsSmall(b.bytes) || w.throttle.Hold(now) == 0)
 		if !queueing || keepsUp {
 			full := b.more() && !fq.IsSmall(b.longest)
-			if w.full = w.full || full; w.queue.Bypass(now, l, b.bytes, full) {
+			w.full = w.full || full
+			if w.queue.Bypass(now, l, b.bytes, full) {
 				r.setCongested(b.largest)
 			}
 			r.forward(b.packets)
 			break
 		}
-		if r.enqueue(b.packets, now); !b.more() {
+		r.enqueue(b.packets, now)
+		if !b.more() {
 			break
 		}
 		packets, bytes = packets+b.packets, bytes+b.bytes

@@ -53,7 +53,8 @@ func (l *lifecycle) add(jobs []*job) {
 	good := func() []*job { return slices.DeleteFunc(slices.Clone(jobs), func(j *job) bool { return j.Err != nil }) }
 	others := slices.Clone(l.list.all())
 	for _, j := range jobs {
-		if j.Err = l.admit(&j.spec.Network, j.at, others); j.Err == nil {
+		j.Err = l.admit(&j.spec.Network, j.at, others)
+		if j.Err == nil {
 			j.n = l.newNetwork(j.spec.Network, len(others))
 			others = append(others, j.n)
 		}

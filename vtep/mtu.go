@@ -47,7 +47,8 @@ func (s *mtus) apply(n *network) error {
 		}
 	}
 	n.fwd.SetMTU(m)
-	if n.gso = gso; gso != 0 {
+	n.gso = gso
+	if gso != 0 {
 		if err := n.in(func() error { return link.SetGSOMaxSize(n.cfg.Device, gso) }); err != nil {
 			s.features.missing(FeatureGSOMaxSize, err)
 			n.gso = 0

@@ -67,7 +67,8 @@ func (p *paths) moveEndpoints(routesChanged bool) (opened, unused peers.Endpoint
 	} else if err != nil {
 		return nil, nil, err
 	}
-	if opened, unused, err = p.sockets.move(locals); len(opened)+len(unused) > 0 {
+	opened, unused, err = p.sockets.move(locals)
+	if len(opened)+len(unused) > 0 {
 		p.peers.SetEndpoints(p.sockets.all())
 	}
 	return opened, unused, err

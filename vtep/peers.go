@@ -36,7 +36,8 @@ func (v *VTEP) openPeers() (err error) {
 			cfg.Probes.SourcePorts = 2 * sourcePorts // encrypted datagrams have their own
 		}
 	}
-	if v.peers, err = peers.New(cfg, v.sockets.all()); err == nil {
+	v.peers, err = peers.New(cfg, v.sockets.all())
+	if err == nil {
 		v.sockets.prober = v.peers.Prober
 		v.peers.SetScope(v.cfg.Scope)
 	}

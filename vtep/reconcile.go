@@ -119,7 +119,8 @@ func (r *reconciler) once(ctx context.Context, now time.Time, force bool) (repai
 		}
 		entries := n.stations.Heal(n.fwd)
 		settings, did, failed := r.checkNetwork(ctx, n, now, every)
-		if checked = checked || did; failed != nil {
+		checked = checked || did
+		if failed != nil {
 			err = errors.Join(err, fmt.Errorf("network %s: %w", n.cfg.Name, failed))
 		}
 		if k := entries + len(settings); k > 0 {
@@ -155,12 +156,14 @@ func (r *reconciler) checkNetwork(ctx context.Context, n *network, now time.Time
 	if !n.dirty.Swap(false) && !due && !n.lost.Load() && !n.retry.Due(now) && !n.fast.Due(now) {
 		return nil, false, nil
 	}
-	if repaired, err = r.checkTAP(n, now); err != nil {
+	repaired, err = r.checkTAP(n, now)
+	if err != nil {
 		n.retry.Fail(now)
 	} else {
 		n.retry.Reset()
 	}
-	if n.checked = now; n.sandbox != nil {
+	n.checked = now
+	if n.sandbox != nil {
 		r.change.Unlock()
 		r.counters.countGuarded(n)
 		more, noTAP, failed := n.sandbox.Check(ctx, now, full)

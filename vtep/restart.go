@@ -52,7 +52,8 @@ func (p *workerPool) emptyQueues() {
 	for end, idle := time.Now().Add(limit), 0; idle < 2 && time.Now().Before(end); {
 		var read atomic.Int64
 		_ = p.each(func(w *worker) error { w.flush(); read.Add(int64(w.read)); return nil }) // a round follows
-		if idle++; read.Load() > 0 {
+		idle++
+		if read.Load() > 0 {
 			idle = 0
 		}
 	}

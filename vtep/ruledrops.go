@@ -34,7 +34,8 @@ func (d *ruleDrops) since(read func() (ruleCounters, error), registered func(add
 	}
 	fresh := map[forward.DropReason]guard.Count{}
 	for reason, c := range now.byReason {
-		if c = increase(d.last.byReason[reason], c); c.Frames > 0 {
+		c = increase(d.last.byReason[reason], c)
+		if c.Frames > 0 {
 			fresh[reason] = c
 		}
 	}

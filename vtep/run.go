@@ -30,7 +30,8 @@ func (v *VTEP) Run(ctx context.Context) (err error) {
 	}()
 	v.keys.Restore(v.list.encryptedPeers(), v.peers.ID)
 	var paused map[*network]*openedTAP
-	if v.locked(func() { paused, err = v.workers.start(g, v.list.all(), v.sockets.all()) }); err != nil {
+	v.locked(func() { paused, err = v.workers.start(g, v.list.all(), v.sockets.all()) })
+	if err != nil {
 		return err
 	}
 	defer v.locked(func() { err = errors.Join(err, v.workers.end()) })
@@ -66,7 +67,8 @@ func (v *VTEP) Run(ctx context.Context) (err error) {
 	g.Go(func() error { v.announcer.run(ctx); return nil })
 	g.Go(func() error { v.keys.Run(ctx, v.list.encryptedPeers); return nil })
 	g.Go(func() error {
-		if v.hooks.Run(ctx); !v.cfg.Store.Restarting() {
+		v.hooks.Run(ctx)
+		if !v.cfg.Store.Restarting() {
 			v.workers.emptyQueues()
 		}
 		v.workers.halt()

@@ -20,7 +20,8 @@ func watchUnknownVNIs(ctx context.Context, drops *forward.Drops, wake loop.Signa
 	var seen uint64
 	for pause := reconcileEvery; loop.Sleep(ctx, loop.UntilWhole(time.Now(), pause)); {
 		count, _ := drops.Get(forward.VNIUnknown)
-		if pause = reconcileEvery; count != seen {
+		pause = reconcileEvery
+		if count != seen {
 			seen, pause = count, sharedPoll
 			wake.Notify()
 		}

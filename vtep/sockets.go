@@ -82,7 +82,8 @@ func (s *sockets) move(locals []netip.Addr) (opened, unused peers.Endpoints, err
 	for _, a := range locals {
 		e := old.At(a)
 		if e == nil {
-			if e, err = s.openEndpoint(a); err != nil {
+			e, err = s.openEndpoint(a)
+			if err != nil {
 				for _, e := range opened {
 					_ = e.Close() // err is the error that matters
 				}

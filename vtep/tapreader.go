@@ -79,7 +79,8 @@ func (o *tapReader) drain() {
 // read reads a batch. While the lane has a backlog of GSO packets, it reads one into a buffer that the queue can keep.
 func (o *tapReader) read() (b batch, err error) {
 	w, k := o.w, 1
-	if o.single = o.large && !o.lane.Empty(); o.single {
+	o.single = o.large && !o.lane.Empty()
+	if o.single {
 		if w.spare == nil {
 			w.spare = make([]byte, fq.BufferLen)
 		}
@@ -152,7 +153,8 @@ func (o *tapReader) send(decide func()) {
 
 // Report implements underlay.Reporter.
 func (o *tapReader) Report(s *forward.Send, frames, bytes int, outcome forward.DropReason) {
-	if o.egress.Report(s, frames, bytes, outcome); outcome == forward.NotDropped {
+	o.egress.Report(s, frames, bytes, outcome)
+	if outcome == forward.NotDropped {
 		o.n.fast.Tables.Sent(s.VTEP, o.epoch)
 	}
 }

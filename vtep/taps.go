@@ -84,7 +84,8 @@ func (t *taps) create(n *network) error {
 		if n.single || !t.features.on(FeatureTAPMultiqueue) {
 			queues = 1
 		}
-		if queues = t.queues.take(n.tapKey(), slot.Len(), queues); queues < all {
+		queues = t.queues.take(n.tapKey(), slot.Len(), queues)
+		if queues < all {
 			first = int(n.cfg.VNI) % len(t.memory) // spreads the networks over the workers
 		}
 		dev, err := t.openDevice(n, queues, first, slot)
@@ -122,7 +123,8 @@ func (t *taps) openDevice(n *network, queues, first int, slot fdstore.Slot) (*ta
 		// A kernel that rejects the virtio-net header may still support a plain TAP.
 		c.VNet = false
 		refused := err
-		if dev, err = tap.Open(c); err == nil {
+		dev, err = tap.Open(c)
+		if err == nil {
 			t.features.missing(FeatureTAPVNet, refused)
 		}
 	}

@@ -37,7 +37,8 @@ func (c *Config) validate() error {
 		if !n.Sandbox {
 			err = cmp.Or(err, unique(at+"device", n.Device, i, devices))
 		}
-		if err = cmp.Or(err, n.validate(at, c.Underlay.Addresses, nil)); err != nil {
+		err = cmp.Or(err, n.validate(at, c.Underlay.Addresses, nil))
+		if err != nil {
 			return err
 		}
 	}

@@ -129,7 +129,8 @@ func New(cfg Config) (*VTEP, error) {
 		v.taps.memory = append(v.taps.memory, tap.NewMemory())
 	}
 	v.keys = keys.New(v.tables, cfg.Queues, v.log)
-	if v.rules = cfg.Rules; v.rules == nil {
+	v.rules = cfg.Rules
+	if v.rules == nil {
 		v.rules = ruleset.New(v.log)
 	}
 	v.egress = egress.New(v.rules, cfg.Store, v.log, v.health)

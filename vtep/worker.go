@@ -181,7 +181,8 @@ func (w *worker) schedule(preferred bool) {
 		w.trigger.Bulk(now)
 		w.throttle.Bulk(now, w.large)
 	}
-	if w.pace.Hurry(w.throttle.ActiveUntil()); preferred && w.pace.Note(now, w.read, w.moved) {
+	w.pace.Hurry(w.throttle.ActiveUntil())
+	if preferred && w.pace.Note(now, w.read, w.moved) {
 		_ = sched.SetPatient(w.pace.Patient()) // best effort; it only affects performance
 	}
 	w.throttle.Pause(now)
@@ -192,7 +193,8 @@ func (w *worker) wait() (ready []int, woken bool, err error) {
 	w.queue.Polled()
 	if w.queue.Empty() {
 		if w.full { // a blocking wait would hide that the lanes are empty
-			if ready, woken, err = w.set.WaitFor(0); len(ready) > 0 || woken || err != nil {
+			ready, woken, err = w.set.WaitFor(0)
+			if len(ready) > 0 || woken || err != nil {
 				return ready, woken, err
 			}
 			w.queue.Polled()
@@ -200,7 +202,8 @@ func (w *worker) wait() (ready []int, woken bool, err error) {
 		return w.set.Wait(w.moved >= w.bulk && w.env.now() >= w.throttle.ActiveUntil())
 	}
 	hold := w.throttle.Hold(w.env.now())
-	if ready, woken, err = w.set.WaitFor(hold); hold > 0 {
+	ready, woken, err = w.set.WaitFor(hold)
+	if hold > 0 {
 		w.throttle.Waited(w.env.now())
 	}
 	return ready, woken, err
@@ -212,7 +215,8 @@ func (w *worker) startThrottle() {
 		return
 	}
 	thread, err := throttle.LockThread()
-	if w.env.features.missing(FeatureBulkThrottle, err); err == nil {
+	w.env.features.missing(FeatureBulkThrottle, err)
+	if err == nil {
 		w.throttle = throttle.New(thread, w.env.now)
 	}
 }
@@ -254,7 +258,8 @@ func (w *worker) round(ready []int) error {
 // count adds a packet to the work of this round.
 func (w *worker) count(bytes int) {
 	w.read++
-	if w.moved += bytes; !fq.IsSmall(bytes) {
+	w.moved += bytes
+	if !fq.IsSmall(bytes) {
 		w.large += bytes
 	}
 }

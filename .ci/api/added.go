@@ -72,7 +72,8 @@ func fields(t types.Type, seen map[types.Type]bool) (out []types.Object) {
 	}
 	seen[t] = true
 	for f := range s.Fields() {
-		if out = append(out, f); f.Embedded() && !f.Exported() {
+		out = append(out, f)
+		if f.Embedded() && !f.Exported() {
 			out = append(out, fields(f.Type(), seen)...)
 		}
 	}
@@ -106,7 +107,8 @@ func checkList(list string, added []string) (missing, findings []string) {
 		case at < 0:
 			report("is listed twice, is released or does not exist; delete the line")
 		default:
-			if missing = slices.Delete(missing, at, at+1); !reason {
+			missing = slices.Delete(missing, at, at+1)
+			if !reason {
 				report("has no reason; begin its group with a line `# why`")
 			}
 		}

@@ -35,7 +35,8 @@ func check(dir string) (all []string, err error) {
 	}
 	var old *module
 	for _, release := range releases {
-		if old, err = loadRelease(dir, release); err != nil {
+		old, err = loadRelease(dir, release)
+		if err != nil {
 			return nil, err
 		}
 		findings, err := compare(old, now)

@@ -91,7 +91,8 @@ func archive(w io.Writer, files fs.FS) error {
 		if info.Mode()&0o100 != 0 {
 			h.Mode = 0o755
 		}
-		if err = t.WriteHeader(h); err == nil {
+		err = t.WriteHeader(h)
+		if err == nil {
 			_, err = t.Write(data)
 		}
 		return err

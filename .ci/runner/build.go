@@ -48,7 +48,8 @@ func (b builder) packages(ctx context.Context, patterns []string) ([]*pkg, error
 	for line := range strings.Lines(string(list)) {
 		f := strings.Split(strings.TrimSuffix(line, "\n"), "\t")
 		p := &pkg{name: strings.TrimPrefix(f[0], f[2]+"/"), path: f[0], dir: f[1]}
-		if p.tests, err = readTests(p.dir); err != nil {
+		p.tests, err = readTests(p.dir)
+		if err != nil {
 			return nil, err
 		}
 		pkgs = append(pkgs, p)

@@ -56,7 +56,8 @@ func parseOptions(argv []string, out io.Writer) (options, error) {
 	if err := flags.Parse(argv); err != nil {
 		return o, err
 	}
-	if o.patterns = flags.Args(); len(o.patterns) == 0 || o.jobs < 1 {
+	o.patterns = flags.Args()
+	if len(o.patterns) == 0 || o.jobs < 1 {
 		err := errors.New("give at least one package, such as ./..., and at least one job")
 		fmt.Fprintln(out, "runner:", err)
 		return o, err

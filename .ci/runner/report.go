@@ -139,7 +139,8 @@ func (r *report) add(res result) {
 	if res.wall >= r.slow {
 		fmt.Fprintf(r.out, "    %v took %.1f s, with %.1f s of CPU time\n", res.job, res.wall.Seconds(), res.cpu.Seconds())
 	}
-	if r.pending[res.suite]--; r.pending[res.suite] == 0 && !r.bad[res.suite] {
+	r.pending[res.suite]--
+	if r.pending[res.suite] == 0 && !r.bad[res.suite] {
 		fmt.Fprintf(r.out, "ok  %3d%%  %v\n", 100*r.done/r.total, res.suite)
 	}
 }

@@ -88,11 +88,13 @@ func (c *Capture) open(device string, d Direction) error {
 		return err
 	}
 	// Protocol 0 receives nothing until the socket is configured and bound.
-	if c.fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0); err != nil {
+	c.fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
 		return fmt.Errorf("open a packet socket: %w", err)
 	}
 	tv := unix.NsecToTimeval(int64(wake))
-	if err = unix.SetsockoptInt(c.fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, queueBytes); err != nil { // in a user namespace
+	err = unix.SetsockoptInt(c.fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, queueBytes)
+	if err != nil { // in a user namespace
 		err = unix.SetsockoptInt(c.fd, unix.SOL_SOCKET, unix.SO_RCVBUF, queueBytes) // capped at net.core.rmem_max
 	}
 	err = errors.Join(err,

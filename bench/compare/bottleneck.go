@@ -159,7 +159,8 @@ func (e *evidence) offloads() {
 		command := ""
 		for _, name := range needed[side] {
 			if on, known := h.Offloads[name]; known && !on {
-				if off = append(off, name); !slices.Contains(h.FixedOffloads, name) {
+				off = append(off, name)
+				if !slices.Contains(h.FixedOffloads, name) {
 					command += " " + name + " on"
 				}
 			}

@@ -105,7 +105,8 @@ func (s *settings) prepare(cmd *cobra.Command) (_ func(context.Context) (*report
 	}
 	s.Overlayd, s.Progress = lab.FindOverlayd(s.Overlayd), cmd.ErrOrStderr()
 	if s.Overlayctl == "" {
-		if s.Overlayctl, err = os.Executable(); err != nil {
+		s.Overlayctl, err = os.Executable()
+		if err != nil {
 			return nil, fmt.Errorf("find the binary of overlayctl: %w", err)
 		}
 	}

@@ -100,7 +100,8 @@ func makeBridge() error {
 
 // attachToBridge creates a container on the bridge of a host.
 func attachToBridge(c *benchhost.Container, host *testbed.Host, number int) (err error) {
-	if c.Namespace, err = benchhost.NewNamespace(); err != nil {
+	c.Namespace, err = benchhost.NewNamespace()
+	if err != nil {
 		return err
 	}
 	err = host.Do(func() error {
@@ -162,7 +163,8 @@ func connectBurst(name string, count, containers int) workload {
 				return nil, err
 			}
 			r, err := load.Rush(ctx, load.RushConfig{From: s.inside, To: s.path.to, Address: s.path.address, Count: count})
-			if err = errors.Join(err, read(1)); err != nil {
+			err = errors.Join(err, read(1))
+			if err != nil {
 				return nil, err
 			}
 			if r.Opened == 0 {

@@ -98,7 +98,8 @@ func (a *labSet) describe() (report.Environment, error) {
 func describeWire(w wire, h *testbed.Host) (report.Wire, error) {
 	out := report.Wire{Name: w.name, About: w.about}
 	var err error
-	if out.MTU, err = h.MTU(underlayDevice); err != nil {
+	out.MTU, err = h.MTU(underlayDevice)
+	if err != nil {
 		return out, err
 	}
 	err = h.Do(func() error {

@@ -91,7 +91,8 @@ func newOverview(s *settings) (_ *overview, err error) {
 	if len(s.wires) == 0 {
 		return nil, fmt.Errorf("--wires is empty: give %s, %s or both", wireCard.name, wireVM.name)
 	}
-	if v.wires, err = chooseNamed("wire", overviewWires(), s.wires, func(w wire) string { return w.name }); err != nil {
+	v.wires, err = chooseNamed("wire", overviewWires(), s.wires, func(w wire) string { return w.name })
+	if err != nil {
 		return nil, err
 	}
 	chosen, err := chooseFrom(overviewContenders(), v.Contenders)
@@ -124,7 +125,8 @@ func (v *overview) request(kind overlaydv1.BenchLoad_Kind, share float64) *overl
 // seconds estimates the time of the run.
 func (v *overview) seconds() (sum float64) {
 	for _, l := range v.loads {
-		if sum += l.share*v.Duration.Seconds() + 0.02; l.flows > 0 {
+		sum += l.share*v.Duration.Seconds() + 0.02
+		if l.flows > 0 {
 			sum += v.Warmup.Seconds()
 		}
 	}
@@ -237,7 +239,8 @@ func (v *overview) once(ctx context.Context, hosts hostPair, o *report.Overview,
 	case overlaydv1.BenchLoad_KIND_UDP:
 		payload = cmp.Or(l.size, size-udpHeaders)
 		req.Size, packet = uint32(payload), payload+udpHeaders
-		if limit = min(limit, cmp.Or(l.maxRate, limit)); o.LinkRate > 0 {
+		limit = min(limit, cmp.Or(l.maxRate, limit))
+		if o.LinkRate > 0 {
 			limit = min(limit, max(1e5, l.linkShare*o.LinkRate*1e9))
 		}
 	}

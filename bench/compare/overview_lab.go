@@ -32,14 +32,17 @@ func newLabPair(v *overview) *labPair {
 }
 
 func (p *labPair) open(ctx context.Context, r *report.Report) (mtus map[string]int, err error) {
-	if p.labSet, err = p.plan.bringUp(ctx); err != nil {
+	p.labSet, err = p.plan.bringUp(ctx)
+	if err != nil {
 		return nil, err
 	}
 	e := &r.Environment
-	if *e, err = p.labSet.describe(); err != nil {
+	*e, err = p.labSet.describe()
+	if err != nil {
 		return nil, err
 	}
-	if e.BusyBefore, err = p.labSet.measureIdle(ctx, p.plan.quiet()/2); err != nil {
+	e.BusyBefore, err = p.labSet.measureIdle(ctx, p.plan.quiet()/2)
+	if err != nil {
 		return nil, err
 	}
 	r.Warnings = busyWarning(e)

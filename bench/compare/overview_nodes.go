@@ -94,7 +94,8 @@ func (p *nodePair) checkLoaded(ctx context.Context, r *report.Report) error {
 		return nil // openSession explains any other failure
 	}
 	const tooOld = "latency under load was not measured: the overlayd of this host is too old for it. Upgrade it to 0.4.0 or later and restart it, or run the benchmark on an upgraded node"
-	if v.leaveOut(loadedWorkload); len(v.loads) == 0 {
+	v.leaveOut(loadedWorkload)
+	if len(v.loads) == 0 {
 		return errors.New(tooOld)
 	}
 	r.Warnings = append(r.Warnings, tooOld+".")
@@ -131,7 +132,8 @@ func (p *nodePair) openSession(run context.Context) error {
 	p.session = stream.Msg()
 	p.watching.Go(func() {
 		defer stream.Close()
-		if stream.Receive(); ctx.Err() == nil {
+		stream.Receive()
+		if ctx.Err() == nil {
 			p.fail(sessionError(stream.Err()))
 		}
 	})

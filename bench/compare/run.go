@@ -64,10 +64,12 @@ func (o Options) plan() (*plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	if p.contenders, err = chooseContenders(o.Contenders); err != nil {
+	p.contenders, err = chooseContenders(o.Contenders)
+	if err != nil {
 		return nil, err
 	}
-	if p.workloads, err = chooseWorkloads(o.Workloads); err != nil {
+	p.workloads, err = chooseWorkloads(o.Workloads)
+	if err != nil {
 		return nil, err
 	}
 	return p, p.fit()
@@ -133,11 +135,13 @@ func interrupted(ctx context.Context, err error) error {
 // measure goes through all rounds and fills the report.
 func (p *plan) measure(ctx context.Context, a *labSet, r *report.Report) error {
 	var err error
-	if r.Environment, err = a.describe(); err != nil {
+	r.Environment, err = a.describe()
+	if err != nil {
 		return err
 	}
 	e := &r.Environment
-	if e.BusyBefore, err = a.measureIdle(ctx, p.quiet()); err != nil {
+	e.BusyBefore, err = a.measureIdle(ctx, p.quiet())
+	if err != nil {
 		return err
 	}
 	start := time.Now()
@@ -206,7 +210,8 @@ func (p *plan) measureOnce(ctx context.Context, b *idleLabs, w *workload, s *con
 		if w.setUpPath != nil {
 			setUpPath = w.setUpPath
 		}
-		if at, err = p.startLab(ctx, s.contender, w.scenario(&s.contender), setUpPath); err != nil {
+		at, err = p.startLab(ctx, s.contender, w.scenario(&s.contender), setUpPath)
+		if err != nil {
 			return nil, err
 		}
 		defer func() {

@@ -120,7 +120,8 @@ func (b *bigTable) fill(ctx context.Context, h *testbed.Host, c *load.StationsCo
 			return 0, err
 		}
 		c.First += uint64(b.stations)
-		if known, err = b.known(ctx, h); known >= b.stations || err != nil {
+		known, err = b.known(ctx, h)
+		if known >= b.stations || err != nil {
 			return known, err
 		}
 	}

@@ -99,7 +99,8 @@ func domain(a netip.Addr) int {
 // dialDF makes a UDP socket whose packets have DF set, connected to the discard port of an address.
 func dialDF(from load.Namespace, to netip.Addr) (fd int, err error) {
 	err = from.Do(func() error {
-		if fd, err = unix.Socket(domain(to), unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0); err != nil {
+		fd, err = unix.Socket(domain(to), unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+		if err != nil {
 			return fmt.Errorf("open a UDP socket: %w", err)
 		}
 		level, option := unix.IPPROTO_IP, unix.IP_MTU_DISCOVER

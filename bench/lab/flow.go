@@ -175,7 +175,8 @@ func (w *way) receive(conn net.Conn, seed byte) error {
 			return fmt.Errorf("the received data is corrupt after %d bytes", w.arrived(0))
 		}
 		total := w.arrived(n)
-		if at += n; at == flowChunk {
+		at += n
+		if at == flowChunk {
 			at = 0
 			stamp(want, total)
 		}

@@ -32,7 +32,8 @@ func rootless(cmd *cobra.Command, enter func() (*userns.Space, error)) *cobra.Co
 			return err
 		}
 		code, err := space.Run(userns.Command{Args: os.Args})
-		if space.Close(); err == nil {
+		space.Close()
+		if err == nil {
 			os.Exit(code)
 		}
 		return err

@@ -77,7 +77,8 @@ func shopArchive(ctx context.Context) ([]byte, error) {
 		"/etc/proxy.conf":   fmt.Appendf(nil, nginxConf, `location / { proxy_pass http://web:8080; } location /mail { proxy_pass http://mail:8080; }`),
 	}
 	for _, path := range append(regexp.MustCompile(`/\S+`).FindAllString(string(libraries), -1), program) {
-		if files[path], err = os.ReadFile(path); err != nil {
+		files[path], err = os.ReadFile(path)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -142,7 +143,8 @@ func visit(ctx context.Context, from place, urls []string, f func() error) (*vis
 				body, err := request(ctx, from, urls[i%len(urls)], nil, hangTime*time.Second)
 				v.mu.Lock()
 				defer v.mu.Unlock()
-				if v.total++; err != nil {
+				v.total++
+				if err != nil {
 					v.failed = append(v.failed, err)
 				} else {
 					v.answered[string(body)]++

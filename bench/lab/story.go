@@ -107,7 +107,8 @@ func (d *demo) showPaths(ctx context.Context, h *testbed.Host, size mtu.Underlay
 		return err
 	}
 	d.quote(text)
-	if text, err = h.Overlayctl(ctx, "mtu", "-o", "json"); err != nil {
+	text, err = h.Overlayctl(ctx, "mtu", "-o", "json")
+	if err != nil {
 		return err
 	}
 	var reported struct {

@@ -29,7 +29,8 @@ func (d *demo) floating(ctx context.Context) error {
 	// This is usually immediate. If the first probe is lost, for example because the peer does not know this host yet,
 	// the other path is used until the hold-down time expires.
 	d.timely(fmt.Sprintf("proof of the preferred path, to %v,", inner), returnTime, took)
-	if took, err = d.spare(ctx, from.Host, to.Host); err != nil {
+	took, err = d.spare(ctx, from.Host, to.Host)
+	if err != nil {
 		return err
 	}
 	d.timely("answers from the other addresses as well", returnTime, took)
@@ -75,7 +76,8 @@ func (d *demo) detour(ctx context.Context, from, to testbed.Station) error {
 	if err := d.lab.Restore(); err != nil {
 		return err
 	}
-	if took, err = d.moved(ctx, from.Host, to.Host, inner); err != nil {
+	took, err = d.moved(ctx, from.Host, to.Host, inner)
+	if err != nil {
 		return err
 	}
 	d.timely(fmt.Sprintf("both to use the subnet again, at %v,", inner), returnTime, took)

@@ -72,7 +72,8 @@ func (d *demo) swarm(ctx context.Context) error {
 		return err
 	}
 	d.check(small == smallFile && large < largeFile, "Docker's own overlay to carry the small file, and to hang with the large one", fmt.Sprintf("%s and %s bytes", grouped(small), grouped(large)))
-	if small, large, err = d.fetchBoth(ctx, server, client, "blue_swarm"); err != nil {
+	small, large, err = d.fetchBoth(ctx, server, client, "blue_swarm")
+	if err != nil {
 		return err
 	}
 	d.check(small == smallFile && large == largeFile, "the network of overlayd to carry both", fmt.Sprintf("%s and %s bytes", grouped(small), grouped(large)))

@@ -72,7 +72,8 @@ func (c Client) dial(ctx context.Context, l *overlaydv1.BenchLoad, stream uint64
 	if err != nil {
 		return -1, err
 	}
-	if err = connect(ctx, fd, c.To, responseTimeout); err == nil {
+	err = connect(ctx, fd, c.To, responseTimeout)
+	if err == nil {
 		err = cmp.Or(writeValue(ctx, fd, hello{c.Token, l.Kind, l.Size, stream}), readValue(ctx, fd, new(bool), responseTimeout))
 	}
 	if err != nil {

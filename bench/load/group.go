@@ -65,7 +65,8 @@ func Group(ctx context.Context, c GroupConfig) ([]int, error) {
 	}
 	deadline := time.Now().Add(c.Drain)
 	for i := range c.To {
-		if heard[i], err = collect(ctx, fds[i], token, c.Count, deadline); err != nil {
+		heard[i], err = collect(ctx, fds[i], token, c.Count, deadline)
+		if err != nil {
 			return heard, fmt.Errorf("receive from %v on %s: %w", c.Group, c.Device, err)
 		}
 	}

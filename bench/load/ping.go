@@ -156,7 +156,8 @@ func (p *pinger) await(ctx context.Context, seq uint16, start time.Time, timeout
 			p.seen.Corrupt++
 			return nil
 		}
-		if p.seen.Received++; p.seen.Received == 1 || took < p.seen.Min {
+		p.seen.Received++
+		if p.seen.Received == 1 || took < p.seen.Min {
 			p.seen.Min = took
 		}
 		p.seen.Max = max(p.seen.Max, took)

@@ -281,7 +281,8 @@ func openUDPPair(_ context.Context, c RoundTripConfig) (client, server int, err 
 
 // summarise sorts the times and computes the quantiles.
 func (l *Latency) summarise(times []time.Duration) {
-	if l.Count = len(times); l.Count == 0 {
+	l.Count = len(times)
+	if l.Count == 0 {
 		return
 	}
 	slices.Sort(times)

@@ -41,7 +41,8 @@ func openSocket(ns Namespace, like netip.Addr, kind, proto int, prepare func(fd 
 	fd := -1
 	err := ns.Do(func() error {
 		var err error
-		if fd, err = unix.Socket(family, kind|unix.SOCK_CLOEXEC, proto); err != nil {
+		fd, err = unix.Socket(family, kind|unix.SOCK_CLOEXEC, proto)
+		if err != nil {
 			return err
 		}
 		tv := unix.NsecToTimeval(int64(wake))
@@ -73,7 +74,8 @@ func bindTo(fd int, a netip.Addr) (netip.AddrPort, error) {
 // openListener is openSocket for a TCP socket that listens on a free port of an address.
 func openListener(ns Namespace, a netip.Addr, backlog int) (fd int, at netip.AddrPort, err error) {
 	fd, err = openSocket(ns, a, unix.SOCK_STREAM, 0, func(fd int) (err error) {
-		if at, err = bindTo(fd, a); err != nil {
+		at, err = bindTo(fd, a)
+		if err != nil {
 			return err
 		}
 		return unix.Listen(fd, backlog)

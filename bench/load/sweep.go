@@ -116,7 +116,8 @@ func (s *sweeper) run(ctx context.Context) error {
 			s.result.Retried += len(missing)
 		}
 		var err error
-		if missing, err = s.round(ctx, missing); err != nil || len(missing) == 0 {
+		missing, err = s.round(ctx, missing)
+		if err != nil || len(missing) == 0 {
 			return err
 		}
 	}

@@ -271,7 +271,8 @@ func (s *stream) receive(ctx context.Context, b *batch, take func() (int, error)
 				continue
 			}
 			highest := &s.highest[s.flow(seq)]
-			if s.result.Received++; seq < *highest {
+			s.result.Received++
+			if seq < *highest {
 				s.result.Reordered++
 			}
 			*highest = max(*highest, seq)

@@ -85,7 +85,8 @@ func (r *Report) compare(old *Report) (*comparison, error) {
 				}
 				v, change, spread := judge(&m, a, b), "-", "-"
 				if bound, known := noise(a, b); a.Median != 0 {
-					if change = fmt.Sprintf("%+.0f %%", 100*(b.Median/a.Median-1)); known {
+					change = fmt.Sprintf("%+.0f %%", 100*(b.Median/a.Median-1))
+					if known {
 						spread = fmt.Sprintf("%.0f %%", 100*bound/a.Median)
 					}
 				}

@@ -26,7 +26,8 @@ func (r *Report) HTML(w io.Writer, old *Report) (err error) {
 		page.Sections = r.sections()
 	}
 	if old != nil {
-		if page.Comparison, err = r.compare(old); err != nil {
+		page.Comparison, err = r.compare(old)
+		if err != nil {
 			return err
 		}
 	}

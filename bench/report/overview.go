@@ -84,7 +84,8 @@ func (p *printer) fold(rows []row) {
 		for _, cells := range rows {
 			part = append(part, slices.Concat(cells[:1], cells[from:to]))
 		}
-		if p.table(part); to == len(rows[0]) {
+		p.table(part)
+		if to == len(rows[0]) {
 			return
 		}
 		p.printf("\n")
@@ -166,7 +167,8 @@ func (r *Report) sweepRows() []row {
 		}
 		if size != nil {
 			share, theory := o.efficiency(size.Median), "-"
-			if cells[0] = number(size.Median, 0); o.LinkRate > 0 {
+			cells[0] = number(size.Median, 0)
+			if o.LinkRate > 0 {
 				theory = short(o.LinkRate * share)
 			}
 			rows = append(rows, append(cells, theory, number(100*share, 0)+" %"))

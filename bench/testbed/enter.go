@@ -53,7 +53,8 @@ func (l *Lab) Exec(place string, command []string) error {
 	if err != nil {
 		return err
 	}
-	if os.Unsetenv(socketEnv); h != nil {
+	os.Unsetenv(socketEnv)
+	if h != nil {
 		os.Setenv(socketEnv, h.Socket())
 	}
 	// Our programs need not be installed, and a user's PATH may lack bridge(8) and nft(8).

@@ -78,12 +78,14 @@ func Up(ctx context.Context, sc Scenario, o Options) (*Lab, error) {
 	}
 	var err error
 	if sc.needsOverlayd() {
-		if o.Overlayd, err = findBinary("overlayd", o.Overlayd); err != nil {
+		o.Overlayd, err = findBinary("overlayd", o.Overlayd)
+		if err != nil {
 			return nil, fmt.Errorf("scenario %s: %w", sc.Name, err)
 		}
 	}
 	if sc.HasCluster() {
-		if o.Overlayctl, err = findBinary("overlayctl", o.Overlayctl); err != nil {
+		o.Overlayctl, err = findBinary("overlayctl", o.Overlayctl)
+		if err != nil {
 			return nil, fmt.Errorf("scenario %s: %w", sc.Name, err)
 		}
 	}
@@ -104,7 +106,8 @@ func Up(ctx context.Context, sc Scenario, o Options) (*Lab, error) {
 		ID: id, Scenario: sc, Created: time.Now(), Overlayd: o.Overlayd, Overlayctl: o.Overlayctl,
 	}}
 	for _, ns := range l.namespaces() {
-		if ns.NetNS = cmp.Or(ns.Container, ns.Host); !o.PlainNames {
+		ns.NetNS = cmp.Or(ns.Container, ns.Host)
+		if !o.PlainNames {
 			ns.NetNS = fmt.Sprintf("ovl-%s-%s", id, ns.NetNS)
 		}
 		l.state.Namespaces = append(l.state.Namespaces, ns)
@@ -257,7 +260,8 @@ func (l *Lab) attach(get func(name, full string) (*Namespace, error)) error {
 				continue
 			}
 			h.members[net.Name] = kind
-			if h.overlay[net.Name], err = overlayPrefixes(net, i); err != nil {
+			h.overlay[net.Name], err = overlayPrefixes(net, i)
+			if err != nil {
 				return err
 			}
 		}

@@ -314,7 +314,8 @@ func (l *Lab) narrow(size mtu.UnderlayMTU) error {
 			a := p.Addr()
 			route := &netlink.Route{LinkIndex: dev.Attrs().Index, Dst: &net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(a.BitLen(), a.BitLen())}}
 			if size == 0 {
-				if err = l.router.nl.RouteDel(route); errors.Is(err, unix.ESRCH) { // there was none
+				err = l.router.nl.RouteDel(route)
+				if errors.Is(err, unix.ESRCH) { // there was none
 					err = nil
 				}
 			} else {

@@ -48,13 +48,16 @@ func createNamespace(name, full string) (*Namespace, error) {
 func openNamespace(name, full string) (*Namespace, error) {
 	n := &Namespace{name: name, full: full, handle: netns.None()}
 	var err error
-	if n.inode, err = namespaceInode(full); err != nil {
+	n.inode, err = namespaceInode(full)
+	if err != nil {
 		return nil, err
 	}
-	if n.handle, err = netns.GetFromName(full); err != nil {
+	n.handle, err = netns.GetFromName(full)
+	if err != nil {
 		return nil, fmt.Errorf("open the network namespace %s: %w", full, err)
 	}
-	if n.nl, err = netlink.NewHandleAt(n.handle, unix.NETLINK_ROUTE); err != nil {
+	n.nl, err = netlink.NewHandleAt(n.handle, unix.NETLINK_ROUTE)
+	if err != nil {
 		n.close()
 		return nil, fmt.Errorf("open a netlink socket in %s: %w", full, err)
 	}

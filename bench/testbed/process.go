@@ -80,7 +80,8 @@ func stop(processes []process, signals ...unix.Signal) error {
 	for _, fd := range fds {
 		_ = unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0)
 	}
-	if fds = awaitEnd(fds, killTimeout); len(fds) > 0 {
+	fds = awaitEnd(fds, killTimeout)
+	if len(fds) > 0 {
 		return fmt.Errorf("%d processes did not exit after SIGKILL: look for state D in ps", len(fds))
 	}
 	return nil

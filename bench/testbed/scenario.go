@@ -208,7 +208,8 @@ func Load(nameOrPath string) (Scenario, error) {
 	var text []byte
 	var err error
 	if strings.ContainsRune(nameOrPath, '/') || strings.HasSuffix(nameOrPath, ".yaml") || strings.HasSuffix(nameOrPath, ".yml") {
-		if text, err = readFile(nameOrPath); err != nil {
+		text, err = readFile(nameOrPath)
+		if err != nil {
 			return Scenario{}, fmt.Errorf("read the scenario: %w", err)
 		}
 	} else if text, err = embedded.ReadFile(path.Join("scenarios", nameOrPath+".yaml")); err != nil {

@@ -113,7 +113,8 @@ func lockDir(dir string, how int) (*claim, error) {
 	locked, err := f.Stat()
 	if err == nil {
 		var there os.FileInfo
-		if there, err = os.Stat(dir); err == nil && os.SameFile(locked, there) {
+		there, err = os.Stat(dir)
+		if err == nil && os.SameFile(locked, there) {
 			return &claim{dir: dir, lock: f}, nil
 		}
 	}

@@ -314,7 +314,8 @@ func (s *fileSink) packet(x *captured) error {
 			about = fmt.Sprintf("packets of network %s that host %s has dropped", x.Network, x.node)
 		}
 		var err error
-		if at, err = s.w.AddInterface(strings.Join(key[:], "/"), about, s.snap); err != nil {
+		at, err = s.w.AddInterface(strings.Join(key[:], "/"), about, s.snap)
+		if err != nil {
 			return err
 		}
 		key[2] = x.Endpoint

@@ -85,7 +85,8 @@ the containernetworking-plugins package.`,
 					if err := cniconf.UseOverlayd(list, name, a.socket, defaultSocket); err != nil {
 						return err
 					}
-					if program, err = findBeside(cniProgram, program); err != nil {
+					program, err = findBeside(cniProgram, program)
+					if err != nil {
 						return err
 					}
 					for _, dir := range folders {

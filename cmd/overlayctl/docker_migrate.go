@@ -103,7 +103,8 @@ func (d *dockerMigrate) run(ctx context.Context) error {
 	m := &d.migration
 	m.Docker, m.Cluster = dockerapi.Waking(d.engine), api.NewClient(d.socket)
 	defer m.Cluster.Close()
-	if d.text = d.stdout; d.output.data() {
+	d.text = d.stdout
+	if d.output.data() {
 		d.text = d.stderr
 	}
 	if !d.dryRun { // before the plan, which would blame the services that another run is updating

@@ -63,7 +63,8 @@ func (d *dockerMigrate) printServices(p *migrate.Plan) {
 		case s.Interrupted:
 			effect = "is down"
 		}
-		if t.add(s.Name, s.Mode, strconv.Itoa(s.Replicas), s.Order, strconv.Itoa(s.Restarts), effect); s.Replicas == 1 && s.Mode != "job" {
+		t.add(s.Name, s.Mode, strconv.Itoa(s.Replicas), s.Order, strconv.Itoa(s.Restarts), effect)
+		if s.Replicas == 1 && s.Mode != "job" {
 			single = append(single, s.Name)
 		}
 	}

@@ -59,7 +59,8 @@ setup creates follows the nodes of the Swarm: see overlayctl docker follow.`,
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if s.token, err = a.tokenOf(s.token, s.file); err != nil {
+			s.token, err = a.tokenOf(s.token, s.file)
+			if err != nil {
 				return err
 			}
 			return a.within(cmd.Context(), bootTime+changeTimeout+engineTimeout, func(ctx context.Context, c *api.Client) error {
@@ -142,7 +143,8 @@ func pluginFix(text, folder string, exists bool) string {
 
 // inspect asks the engine and the daemon. The status is nil outside a cluster.
 func (s *dockerSetup) inspect(ctx context.Context) (_ *overlaydv1.ClusterStatus, err error) {
-	if s.swarm, err = s.docker.Swarm(ctx); err != nil {
+	s.swarm, err = s.docker.Swarm(ctx)
+	if err != nil {
 		return nil, fmt.Errorf("no Docker engine answers on %s: start it and run this as root, or give its socket with --engine: %w", s.engine, err)
 	}
 	res, err := s.api.GetClusterStatus(ctx, &overlaydv1.GetClusterStatusRequest{})

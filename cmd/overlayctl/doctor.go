@@ -125,7 +125,8 @@ func (a *app) daemonExpected() bool {
 func (a *app) diagnoseHost(ctx context.Context, o doctorFlags, hosts []string) (err error) {
 	targets := make([]collect.Target, len(hosts))
 	for i, h := range hosts {
-		if targets[i], err = collect.Resolve(ctx, h); err != nil {
+		targets[i], err = collect.Resolve(ctx, h)
+		if err != nil {
 			return err
 		}
 	}
@@ -135,10 +136,12 @@ func (a *app) diagnoseHost(ctx context.Context, o doctorFlags, hosts []string) (
 	)
 	probing.Go(func() { paths = collect.Paths(ctx, targets) })
 	s, err := a.snapshot(ctx, o.standalone)
-	if probing.Wait(); cmp.Or(err, ctx.Err()) != nil {
+	probing.Wait()
+	if cmp.Or(err, ctx.Err()) != nil {
 		return cmp.Or(err, ctx.Err())
 	}
-	if s.Paths = paths; o.save != "" {
+	s.Paths = paths
+	if o.save != "" {
 		data, err := s.Save()
 		if err == nil {
 			err = os.WriteFile(o.save, data, 0o600)
@@ -185,7 +188,8 @@ func (a *app) snapshot(ctx context.Context, standalone bool) (s *facts.Snapshot,
 			return s, nil
 		}
 	}
-	if s, err = collect.Full(ctx, collect.Options{Docker: a.dockerSocket()}); err != nil {
+	s, err = collect.Full(ctx, collect.Options{Docker: a.dockerSocket()})
+	if err != nil {
 		return nil, err
 	}
 	if _, absent := errors.AsType[*api.DialError](failure); failure != nil && (!absent || a.daemonExpected()) {
@@ -212,7 +216,8 @@ func (a *app) diagnoseFiles(paths []string) error {
 			return fmt.Errorf("cannot read the snapshot: %w", err)
 		}
 		s, err := facts.Load(f)
-		if f.Close(); err != nil {
+		f.Close()
+		if err != nil {
 			return fmt.Errorf("cannot read %s: %w", printable.Quote(path), err)
 		}
 		s.Skip("The snapshot is from %s.", s.Time.Format(time.RFC3339))

@@ -87,10 +87,12 @@ With --follow it prints an event again when it ends or repeats.`,
 func period(now time.Time, since, until string, given bool) (from, to *timestamppb.Timestamp, err error) {
 	end := now
 	if until != "" {
-		if end, err = parseMoment(now, until); err != nil {
+		end, err = parseMoment(now, until)
+		if err != nil {
 			return nil, nil, fmt.Errorf("--until: %w", err)
 		}
-		if to = timestamppb.New(end); !given {
+		to = timestamppb.New(end)
+		if !given {
 			now = end
 		}
 	}
@@ -124,7 +126,8 @@ func parseMoment(now time.Time, text string) (time.Time, error) {
 	}
 	for _, layout := range []string{time.TimeOnly, "15:04"} {
 		if t, err := time.Parse(layout, text); err == nil {
-			if t = time.Date(now.Year(), now.Month(), now.Day(), t.Hour(), t.Minute(), t.Second(), 0, now.Location()); t.After(now) {
+			t = time.Date(now.Year(), now.Month(), now.Day(), t.Hour(), t.Minute(), t.Second(), 0, now.Location())
+			if t.After(now) {
 				t = t.AddDate(0, 0, -1)
 			}
 			return t, nil
@@ -158,7 +161,8 @@ func (a *app) printMissing(list string, missing []*overlaydv1.MissingNode) {
 	var reasons []string
 	nodes := map[string][]string{}
 	for _, m := range missing {
-		if nodes[m.Reason] = append(nodes[m.Reason], m.Node); len(nodes[m.Reason]) == 1 {
+		nodes[m.Reason] = append(nodes[m.Reason], m.Node)
+		if len(nodes[m.Reason]) == 1 {
 			reasons = append(reasons, m.Reason)
 		}
 	}

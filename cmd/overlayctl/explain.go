@@ -63,7 +63,8 @@ the command line is wrong.`,
 				return exactly("FROM", "TO")(cmd, args)
 			}
 			if cmd.Flags().Changed("vxlan") {
-				if o.Datagram, err = trace.ParseDatagram(datagram); err != nil {
+				o.Datagram, err = trace.ParseDatagram(datagram)
+				if err != nil {
 					return fmt.Errorf("--vxlan: %w", err)
 				}
 			}
@@ -83,7 +84,8 @@ the command line is wrong.`,
 				return err
 			}
 			socket, local := strings.CutPrefix(a.getenv("DOCKER_HOST"), "unix://")
-			if o.Docker = socket; !local {
+			o.Docker = socket
+			if !local {
 				o.Docker = "/var/run/docker.sock"
 			}
 			if !alone {
@@ -123,7 +125,8 @@ func explainArguments(req *overlaydv1.ExplainRequest, args []string) error {
 	if at := strings.LastIndexByte(req.To, ':'); strings.Count(req.To, ":") == 1 || at > 0 && req.To[at-1] == ']' {
 		req.To, ports = req.To[:at], append(ports, req.To[at+1:])
 	}
-	switch req.To = strings.NewReplacer("[", "", "]", "").Replace(req.To); len(ports) {
+	req.To = strings.NewReplacer("[", "", "]", "").Replace(req.To)
+	switch len(ports) {
 	case 0:
 		return nil
 	case 1:

@@ -60,7 +60,8 @@ denials lists what it would deny.`,
 		Args:              exactly("a file"),
 		ValidArgsFunction: positions(completeFile()),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if req.File, err = a.readPolicies(args[0]); err != nil {
+			req.File, err = a.readPolicies(args[0])
+			if err != nil {
 				return fmt.Errorf("%s: %w", args[0], err)
 			}
 			return request(cmd, a, changeTimeout, (*api.Client).ApplyPolicies, req, func(res *overlaydv1.ApplyPoliciesResponse) error {

@@ -300,11 +300,13 @@ func (a *app) versionJSON(own, daemon *overlaydv1.Version) error {
 		Overlayd   json.RawMessage `json:"overlayd"`
 	}
 	var err error
-	if parts.Overlayctl, err = a.marshal(own); err != nil {
+	parts.Overlayctl, err = a.marshal(own)
+	if err != nil {
 		return err
 	}
 	if daemon != nil {
-		if parts.Overlayd, err = a.marshal(daemon); err != nil {
+		parts.Overlayd, err = a.marshal(daemon)
+		if err != nil {
 			return err
 		}
 	}

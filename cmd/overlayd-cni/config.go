@@ -111,7 +111,8 @@ func (c *config) readAliases(own string) error {
 // aliasesOf returns the valid aliases in list, without duplicates.
 func aliasesOf(list []string) (out []string) {
 	for _, s := range list {
-		if s = strings.ToLower(s); len(s) <= maxName && alias.MatchString(s) && !slices.Contains(out, s) && len(out) < maxAliases {
+		s = strings.ToLower(s)
+		if len(s) <= maxName && alias.MatchString(s) && !slices.Contains(out, s) && len(out) < maxAliases {
 			out = append(out, s)
 		}
 	}

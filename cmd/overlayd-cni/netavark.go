@@ -206,7 +206,8 @@ func setup(netns string, in io.Reader) (any, error) {
 		return nil, err
 	}
 	defer s.client.Close()
-	if s.Runtime.publish, err = c.published(); err != nil {
+	s.Runtime.publish, err = c.published()
+	if err != nil {
 		return nil, err
 	}
 	if c.Network.Internal { // the cluster's network may have changed since create

@@ -99,7 +99,8 @@ func addResult(a *skel.CmdArgs) (out *current.Result, version string, err error)
 	if err := areFree(s.Runtime.publish); err != nil && !hasConmon(a.ContainerID) {
 		return nil, "", err
 	}
-	if out, err = s.connect(a); err != nil {
+	out, err = s.connect(a)
+	if err != nil {
 		return nil, "", err
 	}
 	if err := mark(a, s.Name); err != nil {
@@ -155,7 +156,8 @@ func asRanges(list []string) []string {
 	ports := make([]api.PublishedPort, len(list))
 	for i, text := range list {
 		var err error
-		if ports[i], err = api.ParsePublished(text); err != nil {
+		ports[i], err = api.ParsePublished(text)
+		if err != nil {
 			return list // let the daemon report the error
 		}
 	}

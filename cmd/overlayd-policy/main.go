@@ -59,7 +59,8 @@ func add(a *skel.CmdArgs, socket string, patience time.Duration, out io.Writer) 
 	if err == nil && a.Args != "" {
 		err = types.LoadArgs(a.Args+";IgnoreUnknown=true", &args)
 	}
-	if err = cmp.Or(err, version.ParsePrevResult(&conf)); err != nil {
+	err = cmp.Or(err, version.ParsePrevResult(&conf))
+	if err != nil {
 		return types.NewError(types.ErrDecodingFailure, "overlayd-policy cannot read its input", err.Error())
 	}
 	if conf.PrevResult == nil {
@@ -100,7 +101,8 @@ func admit(ctx context.Context, socket string, r request, optional bool) error {
 		}
 		req.Header.Set("Content-Type", "application/json")
 		if res, err := client.Do(req); err == nil {
-			if why = verdict(res); res.StatusCode != http.StatusServiceUnavailable {
+			why = verdict(res)
+			if res.StatusCode != http.StatusServiceUnavailable {
 				return why
 			}
 		}

@@ -61,7 +61,8 @@ func newContacts(cp *controlplane.Node, paths []vtep.PathStatus) contacts {
 			id:      x.Id,
 			manager: x.Role == statev1.Role_ROLE_MANAGER, answers: func(ctx context.Context) bool { return cp.Answers(ctx, x) },
 		}
-		if all[addresses[0]] = c; x.VxlanPort != t.Node(id).GetVxlanPort() {
+		all[addresses[0]] = c
+		if x.VxlanPort != t.Node(id).GetVxlanPort() {
 			c.OtherPort = uint16(x.VxlanPort)
 		}
 		c.Needed = c.manager || t.Node(id).GetRole() == statev1.Role_ROLE_MANAGER ||

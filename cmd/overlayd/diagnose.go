@@ -32,7 +32,8 @@ func (n *node) Diagnose(ctx context.Context, req *overlaydv1.DiagnoseRequest) (_
 		asking.Go(func() { others, answered, err = n.member.cp.Reports(ctx, req.Test) })
 	}
 	own := n.report(ctx, req.Test)
-	if asking.Wait(); err != nil {
+	asking.Wait()
+	if err != nil {
 		return nil, err
 	}
 	all := slices.Insert(others, 0, own)

@@ -97,7 +97,8 @@ func (f *forwardChain) Run(ctx context.Context) {
 		idle, t := f.noIptables, f.applied.Load()
 		f.mu.Unlock()
 		active := t != nil && !t.None() || f.agent.Health.Text(forwardCheck, "") != ""
-		if watch(active && !idle); again {
+		watch(active && !idle)
+		if again {
 			due = time.Now().Add(loop.UntilWhole(time.Now(), map[bool]time.Duration{false: forwardEvery, true: forwardIdle}[idle]))
 		}
 		loop.Wait(ctx, f.wake, map[bool]time.Duration{true: max(0, time.Until(due)), false: loop.Idle}[active])
@@ -126,7 +127,8 @@ func (f *forwardChain) reconcile(ctx context.Context, again bool) {
 	if len(res.Changed) > 0 {
 		f.log.Info("updated the chain OVERLAYD-FORWARD of iptables", "tables", strings.Join(res.Changed, ","))
 	}
-	if f.noIptables = errors.Is(err, forward.ErrNoIptables); f.noIptables {
+	f.noIptables = errors.Is(err, forward.ErrNoIptables)
+	if f.noIptables {
 		err = nil // doctor names the chain if it drops anything
 	} else if err != nil {
 		err = fmt.Errorf("cannot update the chain OVERLAYD-FORWARD: %w", err)

@@ -31,11 +31,13 @@ var _ overlaydv1connect.EventServiceHandler = (*node)(nil)
 
 // ListEvents implements overlayd.v1.EventService.
 func (n *node) ListEvents(ctx context.Context, req *overlaydv1.ListEventsRequest) (out *overlaydv1.ListEventsResponse, err error) {
-	if out = new(overlaydv1.ListEventsResponse); req.Cluster {
+	out = new(overlaydv1.ListEventsResponse)
+	if req.Cluster {
 		if n.member.id() == "" {
 			return nil, api.ErrNotMember()
 		}
-		if out, err = n.member.cp.History(ctx, req); err != nil {
+		out, err = n.member.cp.History(ctx, req)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -162,7 +164,8 @@ func peerOf(p *vtep.PathStatus, node *overlaydv1.GossipPeer) history.Peer {
 	for _, c := range p.Candidates {
 		switch c.State {
 		case pathmtu.StateReachable.String():
-			if reachable++; c.Chosen {
+			reachable++
+			if c.Chosen {
 				out.Remote, out.Local, out.Device = p.Remote, p.Local, p.Device
 			}
 		case pathmtu.StateLost.String():
@@ -205,7 +208,8 @@ func (s *sampler) readUplinks(paths []vtep.PathStatus) map[string]string {
 			devices[name] = ""
 		}
 	}
-	if delete(devices, ""); len(devices) == 0 {
+	delete(devices, "")
+	if len(devices) == 0 {
 		return nil
 	}
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)

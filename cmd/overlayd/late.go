@@ -125,7 +125,8 @@ func (l *late) clusterPort() uint16 {
 // configFor returns the configuration of a tunnel for a node that advertises these addresses.
 func (l *late) configFor(addresses []netip.Addr, port uint16) vtep.Config {
 	cfg := l.cfg
-	if cfg.Underlay.Port = port; len(cfg.Underlay.Addresses) == 0 {
+	cfg.Underlay.Port = port
+	if len(cfg.Underlay.Addresses) == 0 {
 		cfg.Underlay.Addresses = l.own(addresses)
 	}
 	return cfg
@@ -152,7 +153,8 @@ func (l *late) Move(addresses []netip.Addr) error {
 func (l *late) setScope(s *route.Scope) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.scope = s; l.cur != nil {
+	l.scope = s
+	if l.cur != nil {
 		l.cur.SetScope(s)
 	}
 }

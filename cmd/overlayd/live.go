@@ -69,10 +69,12 @@ func (n *node) flows(ctx context.Context) (out []*overlaydv1.Flow) {
 			continue
 		}
 		flow := &overlaydv1.Flow{Network: f.Network, Client: f.Client.String(), Server: f.Server.String(), Reply: f.Reply, Rate: f.Rate, Drops: uint32(f.Drops)}
-		if flow.Port = cmp.Or(names[f.Protocol], fmt.Sprint("protocol ", f.Protocol)); f.Port != 0 {
+		flow.Port = cmp.Or(names[f.Protocol], fmt.Sprint("protocol ", f.Protocol))
+		if f.Port != 0 {
 			flow.Port = fmt.Sprint(f.Port, "/", flow.Port)
 		}
-		if out = append(out, flow); f.Drops > 0 {
+		out = append(out, flow)
+		if f.Drops > 0 {
 			flow.DropReason = f.Reason.String()
 		}
 	}

@@ -200,7 +200,8 @@ func (clusterHost) SourceTo(to netip.Addr) (netip.Addr, error) {
 	// Look up documentation addresses, which match the default route like any Internet address.
 	for _, to := range []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::1")} {
 		var source netip.Addr
-		if source, err = link.StableSource(to); err == nil {
+		source, err = link.StableSource(to)
+		if err == nil {
 			return source, nil
 		}
 	}

@@ -19,7 +19,8 @@ import (
 // file is next to the socket, and a clean shutdown removes it.
 func vtepConfig(cfg *config.Config, log *slog.Logger) vtep.Config {
 	v := cfg.VTEP(log)
-	if v.PathsFile = cfg.Socket + ".paths.json"; cfg.DataDir != "" {
+	v.PathsFile = cfg.Socket + ".paths.json"
+	if cfg.DataDir != "" {
 		v.PathsFile = filepath.Join(cfg.DataDir, "paths.json")
 	}
 	return v

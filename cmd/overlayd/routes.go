@@ -178,7 +178,8 @@ func installRoutes(cfg *config.Config, log *slog.Logger) error {
 	t := state.NewReplica()
 	if cfg.DataDir != "" {
 		var err error
-		if t, err = controlplane.ReadCopy(cfg.DataDir); err != nil {
+		t, err = controlplane.ReadCopy(cfg.DataDir)
+		if err != nil {
 			return err
 		}
 	}

@@ -120,7 +120,8 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 	defer func() { err = errors.Join(err, sock.Close()) }()
 	var scrape *metrics.Server
 	if cfg.Metrics != "" {
-		if scrape, err = metrics.Listen(cfg.Metrics); err != nil {
+		scrape, err = metrics.Listen(cfg.Metrics)
+		if err != nil {
 			return failure{cfg.At("metrics", err)}
 		}
 		defer scrape.Close()
@@ -176,7 +177,8 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 			member.balancer.MembershipLost = member.routes.former != nil
 			member.forward = newForwardChain(member.cp, member.agent, cfg.DataDir, log)
 		}
-		if member.docker, err = newDockerEngine(cfg, member, tun, store, log); err != nil {
+		member.docker, err = newDockerEngine(cfg, member, tun, store, log)
+		if err != nil {
 			return failure{cfg.At("docker.plugin", err)}
 		}
 		defer member.docker.close()

@@ -21,7 +21,8 @@ func untilSignal(ctx context.Context, store *fdstore.Store) (context.Context, fu
 	go func() { // signals
 		select {
 		case s := <-signals:
-			if signal.Stop(signals); s == syscall.SIGINT {
+			signal.Stop(signals)
+			if s == syscall.SIGINT {
 				store.Restart()
 			}
 			cancel(fmt.Errorf("%v signal received", s))

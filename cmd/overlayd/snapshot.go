@@ -43,7 +43,8 @@ func (n *node) snapshot(ctx context.Context, test bool) *facts.Snapshot {
 	if err != nil {
 		s.Skip("Left out: the host's devices and containers: %v.", err)
 	}
-	if s.Node, s.Daemon = n.member.name(n.name), d; test {
+	s.Node, s.Daemon = n.member.name(n.name), d
+	if test {
 		s.Tested = begin
 	}
 	if n.host != nil {
@@ -108,12 +109,14 @@ func (n *node) daemonFacts(ctx context.Context, test bool) *facts.Daemon {
 			d.PolicySubnets = n.member.policies.Subnets()
 		}
 	}
-	if d.Paths = n.tun.Paths(); n.member != nil {
+	d.Paths = n.tun.Paths()
+	if n.member != nil {
 		work.Go(askCluster)
 		others = newContacts(n.member.cp, d.Paths)
 		others.reach(ctx, d.Paths, unanswered, test)
 	}
-	if work.Wait(); test {
+	work.Wait()
+	if test {
 		// The test itself loads all hosts, so retry the checks that timed out during it.
 		if slices.ContainsFunc(d.Problems, func(f *overlaydv1.Finding) bool { return f.Check == "managers" || f.Check == "manager" }) {
 			work.Go(askCluster)

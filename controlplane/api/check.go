@@ -127,7 +127,8 @@ func checkCreateNetwork(req *overlaydv1.CreateNetworkRequest) error {
 	if err != nil {
 		return err
 	}
-	if req.Gateways, err = checkGateways("gateways", req.Gateways, subnets); err != nil {
+	req.Gateways, err = checkGateways("gateways", req.Gateways, subnets)
+	if err != nil {
 		return err
 	}
 	return cmp.Or(
@@ -196,7 +197,8 @@ func checkAddEndpoint(req *overlaydv1.AddEndpointRequest) error {
 		family[a.Is4()] = req.Ips[i]
 	}
 	var err error
-	if req.Mac, err = checkMAC("mac", req.Mac); err != nil {
+	req.Mac, err = checkMAC("mac", req.Mac)
+	if err != nil {
 		return err
 	}
 	return cmp.Or(

@@ -119,7 +119,8 @@ func pages[T any](list func(token string) ([]*T, string, error)) iter.Seq2[*T, e
 					return
 				}
 			}
-			if token = next; token == "" {
+			token = next
+			if token == "" {
 				return
 			}
 		}

@@ -266,7 +266,8 @@ func checkMACs(field string, list []string) (err error) {
 		if s == "" {
 			return invalid(one, "it is empty; give a MAC address, or leave the element out")
 		}
-		if list[i], err = checkMAC(one, s); err != nil {
+		list[i], err = checkMAC(one, s)
+		if err != nil {
 			return err
 		}
 		if err := notTwice(one, list[:i], list[i]); err != nil {
@@ -286,7 +287,8 @@ func checkAllowed(field string, list []string) error {
 		p, err := netip.ParsePrefix(s)
 		if !strings.Contains(s, "/") {
 			var a netip.Addr
-			if a, err = checkAddress(one, s); err != nil {
+			a, err = checkAddress(one, s)
+			if err != nil {
 				return err
 			}
 			p = netip.PrefixFrom(a, a.BitLen())

@@ -74,7 +74,8 @@ func (s nodeService) ListFDB(_ context.Context, req *overlaydv1.ListFDBRequest) 
 	var after addr.MAC
 	if req.PageToken != "" {
 		var err error
-		if after, err = addr.ParseMAC(req.PageToken); err != nil {
+		after, err = addr.ParseMAC(req.PageToken)
+		if err != nil {
 			return nil, connect.NewError(connect.CodeInvalidArgument,
 				fmt.Errorf("unknown page_token %s: use next_page_token from the previous response", show(req.PageToken)))
 		}

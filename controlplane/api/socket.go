@@ -74,7 +74,8 @@ func ListenStored(path string, store *fdstore.Store) (s *Socket, err error) {
 		}
 	}
 	store.Prune("api")
-	if s, err = Listen(path); err == nil {
+	s, err = Listen(path)
+	if err == nil {
 		s.store, s.slot = store, slot(s.file)
 		s.slot.PutFiles(1, s.ln)
 	}
@@ -126,7 +127,8 @@ func listen(path string) (_ *Socket, err error) {
 	}
 	s.ln = ln.(*net.UnixListener)
 	s.ln.SetUnlinkOnClose(false) // Close does it, and only if the file is still ours
-	if err = os.Chmod(path, socketMode); err == nil {
+	err = os.Chmod(path, socketMode)
+	if err == nil {
 		s.file, err = os.Lstat(path)
 	}
 	if err != nil {

@@ -166,7 +166,8 @@ func (r *Raft) restore(ctx context.Context, in io.Reader) error {
 	}
 	m, err := readBackup(in, f)
 	if err == nil && r.cfg.Check != nil {
-		if _, err = f.Seek(0, io.SeekStart); err == nil {
+		_, err = f.Seek(0, io.SeekStart)
+		if err == nil {
 			err = guardFSM("check the state", func() error { return r.cfg.Check(bufio.NewReader(f)) })
 		}
 	}

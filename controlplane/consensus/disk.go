@@ -88,7 +88,8 @@ func (s *session) watchDisk(ctx context.Context) {
 		}
 		started, now := s.store.pendingSince(), time.Now()
 		slow, hangs := s.store.watch.judge(started, now)
-		if again = nil; !s.store.watch.calm(started, now) {
+		again = nil
+		if !s.store.watch.calm(started, now) {
 			again = time.After(max(s.r.cfg.Disk.Window/20, time.Millisecond))
 		}
 		if s.trans.muted.Swap(hangs) != hangs {

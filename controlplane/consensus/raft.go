@@ -190,7 +190,8 @@ func (r *Raft) probe() error {
 	if err == nil {
 		err = f.Sync()
 	}
-	if err = errors.Join(err, f.Close()); err != nil {
+	err = errors.Join(err, f.Close())
+	if err != nil {
 		return fmt.Errorf("find out whether the disk has room for %d bytes: %w", probeSize, err)
 	}
 	return nil

@@ -201,7 +201,8 @@ func copyEntries(in, out *store, base found) (term uint64, lost, err error) {
 	last, lost := in.LastIndex()
 	for i := base.index + 1; lost == nil && i <= last; i++ {
 		var l raft.Log
-		if lost = in.entry(i, &l); lost != nil {
+		lost = in.entry(i, &l)
+		if lost != nil {
 			break
 		}
 		if l.Term < term {

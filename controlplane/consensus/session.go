@@ -77,7 +77,8 @@ func checkFile(path string) (empty bool, err error) {
 	if st.Size() == 0 {
 		return true, nil // the creator was killed before its first write; bbolt initializes the file
 	}
-	if empty, err = checkPages(f, st.Size()); err != nil {
+	empty, err = checkPages(f, st.Size())
+	if err != nil {
 		return false, damaged(path, "%v", err)
 	}
 	return empty, nil
@@ -136,7 +137,8 @@ func (r *Raft) openSession() (_ *session, err error) {
 	st.onFail, st.onCut = s.fail, s.overtaken
 	s.trans = newTransport(newSessionStream(r.cfg.Stream, r.cfg.Address, r.cfg.Timing.rpcTimeout()), r.cfg.Timing.rpcTimeout(), r.cfg.ResolveAddress, r.raftConf.Logger)
 	r.machine.begin()
-	if s.raft, err = s.start(); err != nil {
+	s.raft, err = s.start()
+	if err != nil {
 		return nil, errors.Join(err, s.trans.Close())
 	}
 	r.machine.opened()
@@ -162,10 +164,12 @@ func (s *session) start() (out *raft.Raft, err error) {
 			return
 		}
 		out = nil
-		if err = s.refusal(); err != nil {
+		err = s.refusal()
+		if err != nil {
 			return // it fell back to an older snapshot, which the log may not continue
 		}
-		if err = s.store.failure(); err != nil {
+		err = s.store.failure()
+		if err != nil {
 			return // it failed to save its term, which is its first write
 		}
 		if cause, ok := p.(error); ok && isFatal(cause) {
@@ -262,7 +266,8 @@ func (s *session) await(ctx context.Context, f func() error) error {
 		done <- f()
 		s.callsMu.Lock()
 		defer s.callsMu.Unlock()
-		if s.calls--; s.calls == 0 && s.quiet != nil {
+		s.calls--
+		if s.calls == 0 && s.quiet != nil {
 			close(s.quiet)
 			s.quiet = nil
 		}

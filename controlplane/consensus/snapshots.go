@@ -292,7 +292,8 @@ func checkEntries(st *store, base uint64) (last uint64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	if last, err = st.LastIndex(); err != nil {
+	last, err = st.LastIndex()
+	if err != nil {
 		return 0, err
 	}
 	if last > 0 && last > base && first > base+1 {

@@ -159,7 +159,8 @@ func call[T any](s *store, what string, f func() (T, error)) (value T, err error
 			err = damaged(s.path, "%s: bbolt panicked: %v", what, p)
 		}
 	}()
-	if value, err = f(); err != nil {
+	value, err = f()
+	if err != nil {
 		if errors.Is(err, raft.ErrLogNotFound) || errors.Is(err, raftboltdb.ErrKeyNotFound) {
 			return value, err
 		}
@@ -304,7 +305,8 @@ func (s *store) DeleteRange(from, to uint64) error {
 	var overtaken *OvertakenError
 	if s.live.Load() && s.onCut != nil && to >= s.last.Load() {
 		var err error
-		if overtaken, err = s.onCut(from, to); err != nil {
+		overtaken, err = s.onCut(from, to)
+		if err != nil {
 			s.fail(err)
 			return err
 		}

@@ -89,7 +89,8 @@ func New(cfg Config) (*Gossip, error) {
 
 	inner := cfg.Transport
 	if inner == nil {
-		if g.sockets, err = listen(cfg.Bind, g.segment); err != nil {
+		g.sockets, err = listen(cfg.Bind, g.segment)
+		if err != nil {
 			return nil, fmt.Errorf("opening the gossip port: %w", err)
 		}
 		inner = g.sockets
@@ -99,7 +100,8 @@ func New(cfg Config) (*Gossip, error) {
 		sent: g.sent, got: g.got, beacon: cfg.Beacon, count: &g.count, routes: routes{all: cfg.Addresses},
 	}
 	t.start()
-	if g.list, err = memberlist.Create(g.memberlistConfig(t)); err != nil {
+	g.list, err = memberlist.Create(g.memberlistConfig(t))
+	if err != nil {
 		return nil, errors.Join(fmt.Errorf("starting gossip: %w", err), t.Shutdown())
 	}
 	return g, nil

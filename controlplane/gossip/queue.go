@@ -74,7 +74,8 @@ func (q *queue) take(overhead, limit, longest, times int) [][]byte {
 		case size <= limit && len(out) < maxParts/2: // memberlist may add parts of its own
 			out = append(out, m.message)
 			limit -= size
-			if m.sent++; m.sent >= times {
+			m.sent++
+			if m.sent >= times {
 				continue
 			}
 		}

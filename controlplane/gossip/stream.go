@@ -100,7 +100,8 @@ func (s *stream) readRecord() error {
 	if n <= tagLen || n > maxRecord+tagLen {
 		return fmt.Errorf("%w: a record of %d bytes", errMalformed, n)
 	}
-	if s.total += int(n) - tagLen; s.total > maxStream {
+	s.total += int(n) - tagLen
+	if s.total > maxStream {
 		return fmt.Errorf("%w: more than %d bytes", errMalformed, maxStream)
 	}
 	record := make([]byte, n)

@@ -238,7 +238,8 @@ func (t *transport) hold(s *stream, source netip.Addr) bool {
 			return
 		}
 		t.incoming--
-		if t.perSource[source]--; t.perSource[source] == 0 {
+		t.perSource[source]--
+		if t.perSource[source] == 0 {
 			delete(t.perSource, source)
 		}
 	})

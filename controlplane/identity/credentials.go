@@ -74,7 +74,8 @@ func newCredentials(key *Key, certDER, caDER []byte) (*Credentials, error) {
 	c := &Credentials{key: key, leaf: leaf, ca: ca, pool: x509.NewCertPool()}
 	c.pool.AddCert(ca)
 	// Verify at the start of the common validity period, so that expiry is ignored.
-	if c.id, err = verify(leaf, c.pool, cluster, x509.ExtKeyUsageAny, latest(leaf.NotBefore, ca.NotBefore)); err != nil {
+	c.id, err = verify(leaf, c.pool, cluster, x509.ExtKeyUsageAny, latest(leaf.NotBefore, ca.NotBefore))
+	if err != nil {
 		return nil, err
 	}
 	if key == nil || !key.private.PublicKey.Equal(leaf.PublicKey) {

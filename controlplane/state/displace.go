@@ -30,7 +30,8 @@ func (s *Store) MoveService(cmd *statev1.Command) *statev1.Command {
 		if e == container || !slices.ContainsFunc(e.ips(), wanted) {
 			continue
 		}
-		if record = e; !e.isService() {
+		record = e
+		if !e.isService() {
 			return nil
 		}
 	}

@@ -99,7 +99,8 @@ func (e *endpoint) message() *statev1.Endpoint {
 		AllowMacs: e.rights.granted().macList(),
 	}
 	w := e.workload.get()
-	if m.Container, m.Service, m.Traits = w.GetContainer(), w.GetService(), w.GetTraits(); e.isService() {
+	m.Container, m.Service, m.Traits = w.GetContainer(), w.GetService(), w.GetTraits()
+	if e.isService() {
 		m.Name, m.Node = "", ""
 	}
 	for _, a := range e.ips() {
@@ -118,16 +119,20 @@ func parseEndpoint(m *statev1.Endpoint) (*endpoint, *refusal) {
 	}
 	e := &endpoint{generation: m.Generation, index: m.Index, host: m.Host, spare: m.Spare}
 	var bad *refusal
-	if e.id, bad = parseID("id", m.Id); bad != nil {
+	e.id, bad = parseID("id", m.Id)
+	if bad != nil {
 		return nil, bad
 	}
-	if e.network, bad = parseID("network", m.Network); bad != nil {
+	e.network, bad = parseID("network", m.Network)
+	if bad != nil {
 		return nil, bad
 	}
-	if e.node, bad = parseID("node", m.Node); bad != nil && m.Service == nil {
+	e.node, bad = parseID("node", m.Node)
+	if bad != nil && m.Service == nil {
 		return nil, bad
 	}
-	if bad = cmp.Or(e.parseNames(m.Name, m.Aliases), e.parseRights(m.AllowAddresses, m.AllowMacs, m.Router), e.parseIPs(m.Ips), e.parseMAC(m.Mac)); bad != nil {
+	bad = cmp.Or(e.parseNames(m.Name, m.Aliases), e.parseRights(m.AllowAddresses, m.AllowMacs, m.Router), e.parseIPs(m.Ips), e.parseMAC(m.Mac))
+	if bad != nil {
 		return nil, bad
 	}
 	if bad := e.parseWorkload(m); bad != nil {
@@ -148,7 +153,8 @@ func parseEndpoint(m *statev1.Endpoint) (*endpoint, *refusal) {
 
 // setName sets the name, which may be empty.
 func (e *endpoint) setName(name string) *refusal {
-	if e.name = name; name == "" {
+	e.name = name
+	if name == "" {
 		return nil
 	}
 	return checkName("name", name)
@@ -283,7 +289,8 @@ func (c *content) whole(e *endpoint) *refusal {
 
 // putEndpoint stores a validated endpoint and returns the record that it replaces, if any.
 func (c *content) putEndpoint(e *endpoint) (old *endpoint) {
-	if old = c.byID.find(e); old != nil {
+	old = c.byID.find(e)
+	if old != nil {
 		c.dropEndpoint(old)
 	}
 	c.updateIndexes(e, endpointTree.ReplaceOrInsert, (*index).put)

@@ -143,7 +143,8 @@ func (c *command) updateEndpoint(k *statev1.UpdateEndpoint) *refusal {
 		if bad := c.checkDots("aliases.names", k.Aliases.Names); bad != nil {
 			return bad
 		}
-		if e.aliases, bad = parseAliases("aliases.names", k.Aliases.Names); bad != nil {
+		e.aliases, bad = parseAliases("aliases.names", k.Aliases.Names)
+		if bad != nil {
 			return bad
 		}
 	}
@@ -157,25 +158,29 @@ func (c *command) updateEndpoint(k *statev1.UpdateEndpoint) *refusal {
 	}
 	if k.Container != nil || k.Traits != nil {
 		w := e.workload.get()
-		if e.workload, bad = parseContainer(cmp.Or(k.Container, w.GetContainer()), cmp.Or(k.Traits, w.GetTraits())); bad != nil {
+		e.workload, bad = parseContainer(cmp.Or(k.Container, w.GetContainer()), cmp.Or(k.Traits, w.GetTraits()))
+		if bad != nil {
 			return bad
 		}
 	}
 	g := e.rights.granted()
 	if k.AllowAddresses != nil {
-		if g.addresses, bad = parseAllowed("allow_addresses.prefixes", k.AllowAddresses.Prefixes); bad != nil {
+		g.addresses, bad = parseAllowed("allow_addresses.prefixes", k.AllowAddresses.Prefixes)
+		if bad != nil {
 			return bad
 		}
 	}
 	if k.AllowMacs != nil {
-		if g.macs, bad = parseMACs("allow_macs.macs", k.AllowMacs.Macs); bad != nil {
+		g.macs, bad = parseMACs("allow_macs.macs", k.AllowMacs.Macs)
+		if bad != nil {
 			return bad
 		}
 	}
 	if k.Router != nil {
 		g.router = *k.Router
 	}
-	if e.rights = g.rights(); e.rights != old.rights {
+	e.rights = g.rights()
+	if e.rights != old.rights {
 		if bad := cmp.Or(c.allowedConflict(&e), c.takenMAC(&e)); bad != nil {
 			return bad
 		}

@@ -70,7 +70,8 @@ func (x *index) remove(e *endpoint) {
 		}
 	}
 	x.slots[hole] = nil
-	if x.used--; len(x.slots) > minSlots && x.used*8 < len(x.slots) {
+	x.used--
+	if len(x.slots) > minSlots && x.used*8 < len(x.slots) {
 		x.resize(len(x.slots) / 2)
 	}
 }

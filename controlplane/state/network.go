@@ -224,7 +224,8 @@ func (c *content) subnetOver(p netip.Prefix) (found netSubnet, ok bool) {
 		found, ok = s, s.prefix.Overlaps(p)
 		return false
 	}
-	if c.subnets.DescendLessOrEqual(netSubnet{prefix: p}, look); !ok {
+	c.subnets.DescendLessOrEqual(netSubnet{prefix: p}, look)
+	if !ok {
 		c.subnets.AscendGreaterOrEqual(netSubnet{prefix: p}, look)
 	}
 	return found, ok

@@ -123,7 +123,8 @@ func (c *content) nodeConflict(n *node) *refusal {
 
 // putNode stores a validated node and returns the record that it replaces, if any.
 func (c *content) putNode(n *node) (old *node) {
-	if old, _ = c.nodes.Get(n); old != nil {
+	old, _ = c.nodes.Get(n)
+	if old != nil {
 		c.dropNode(old)
 	}
 	c.nodes.ReplaceOrInsert(n)

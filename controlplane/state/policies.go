@@ -52,7 +52,8 @@ func parsePolicy(m *statev1.Policy) (*policy, *refusal) {
 
 // putPolicy stores a policy, and returns the one that it replaces. Policies have no VNI, so their digests are added to the nodes'.
 func (c *content) putPolicy(p *policy) (old *policy) {
-	if old, _ = c.policies.ReplaceOrInsert(p); old != nil {
+	old, _ = c.policies.ReplaceOrInsert(p)
+	if old != nil {
 		c.nodeSum -= old.digest()
 	}
 	c.nodeSum += p.digest()
@@ -88,7 +89,8 @@ func (c *command) setPolicies(k *statev1.SetPolicies) *refusal {
 		if named[key] {
 			return invalid("", "policy %s is named twice: name it once", show(m.GetName()))
 		}
-		if named[key] = true; i >= len(k.Put) {
+		named[key] = true
+		if i >= len(k.Put) {
 			if old == nil {
 				return refuse(statev1.Error_KIND_NOT_FOUND, element("remove", i-len(k.Put)), "network %s has no policy %s: see `overlayctl policy list`", show(m.GetNetwork()), show(m.GetName()))
 			}
@@ -99,7 +101,8 @@ func (c *command) setPolicies(k *statev1.SetPolicies) *refusal {
 		if bad != nil {
 			return bad.under(element("put", i))
 		}
-		if p.msg.Index = c.index; old == nil {
+		p.msg.Index = c.index
+		if old == nil {
 			count++
 		}
 		if old == nil || old.msg.Spec != m.Spec {

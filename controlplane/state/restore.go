@@ -128,7 +128,8 @@ func (p *partReader) next() (*statev1.Snapshot, error) {
 func (p *partReader) newer(version uint32) error {
 	part, body, err := p.raw()
 	for err == nil {
-		if _, err = p.r.Peek(1); err != nil {
+		_, err = p.r.Peek(1)
+		if err != nil {
 			break
 		}
 		p.sum.Write(part)

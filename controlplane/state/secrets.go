@@ -99,13 +99,15 @@ func mergeSecrets(old, changes *statev1.Secrets, index uint64) *statev1.Secrets 
 		exposed := rotation.GetExposed() && !slices.ContainsFunc(keys, func(k []byte) bool {
 			return !slices.ContainsFunc(old.GetGossipKeys(), func(o []byte) bool { return bytes.Equal(k, o) })
 		})
-		if rotation = proto.CloneOf(changes.GossipRotation); exposed && rotation != nil {
+		rotation = proto.CloneOf(changes.GossipRotation)
+		if exposed && rotation != nil {
 			rotation.Exposed = true // a node was removed after the leader read the secrets
 		}
 	}
 	succession := old.GetSuccession()
 	if changes.GetSuccession() != nil {
-		if succession = proto.CloneOf(changes.Succession); len(succession.Certificate) == 0 {
+		succession = proto.CloneOf(changes.Succession)
+		if len(succession.Certificate) == 0 {
 			succession = nil
 		}
 	}

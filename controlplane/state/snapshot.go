@@ -129,7 +129,8 @@ func (p *partWriter) write(m *statev1.Snapshot) bool {
 	if p.err != nil {
 		return false
 	}
-	if p.scratch, p.err = appendPart(p.scratch[:0], m); p.err != nil {
+	p.scratch, p.err = appendPart(p.scratch[:0], m)
+	if p.err != nil {
 		return false
 	}
 	p.sum.Write(p.scratch)

@@ -118,7 +118,8 @@ func (c *command) begin(cmd *statev1.Command) (bad *refusal) {
 	if len(cmd.Seed) != seedLen {
 		return invalid("seed", "it has %d bytes: give %d random ones", len(cmd.Seed), seedLen)
 	}
-	if c.time, bad = checkTime("time", cmd.Time); bad != nil {
+	c.time, bad = checkTime("time", cmd.Time)
+	if bad != nil {
 		return bad
 	}
 	switch cmd.Kind.(type) {

@@ -165,7 +165,8 @@ func (l *Listener) discharge(c *conn) {
 		return
 	}
 	c.charged = false
-	if l.sources[c.source]--; l.sources[c.source] == 0 {
+	l.sources[c.source]--
+	if l.sources[c.source] == 0 {
 		delete(l.sources, c.source)
 	}
 }

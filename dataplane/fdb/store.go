@@ -89,7 +89,8 @@ func (a *array[K]) find(h uint64, k K) *slot[K] {
 		if s.key == k {
 			return s
 		}
-		if i++; i == len(slots) {
+		i++
+		if i == len(slots) {
 			i = 0
 		}
 	}
@@ -126,7 +127,8 @@ func (s *store[K]) put(h uint64, k K, v uint64) {
 func (a *array[K]) insert(h uint64, k K, v uint64) *slot[K] {
 	i := a.start(h)
 	for a.slots[i].value.Load() != empty {
-		if i++; i == len(a.slots) {
+		i++
+		if i == len(a.slots) {
 			i = 0
 		}
 	}

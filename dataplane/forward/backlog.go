@@ -85,7 +85,8 @@ func (b *Backlog) take(s heldSource, size int) bool {
 func (b *Backlog) release(s heldSource, size int) {
 	b.used -= size
 	b.stations[s.station] -= size
-	if b.hosts[s.host] -= size; b.hosts[s.host] == 0 {
+	b.hosts[s.host] -= size
+	if b.hosts[s.host] == 0 {
 		delete(b.hosts, s.host)
 	}
 }

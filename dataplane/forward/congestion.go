@@ -27,7 +27,8 @@ func (e *Egress) signalCongestion(b []byte, size int, s *Send) bool {
 		return true
 	}
 	e.drop(QueueDelay, 1, b, &e.view.vteps[s.VTEP])
-	if s.Frames--; s.Frames == 0 {
+	s.Frames--
+	if s.Frames == 0 {
 		return false
 	}
 	e.truncate(b, size, s.Frames)
@@ -37,7 +38,8 @@ func (e *Egress) signalCongestion(b []byte, size int, s *Send) bool {
 
 // signalCongestion marks the current frame f, or returns the reason to drop it.
 func (in *Ingress) signalCongestion(n *Network, f []byte, frames int) DropReason {
-	if in.congested = false; n.markCongestion(f, &in.p, frames) {
+	in.congested = false
+	if n.markCongestion(f, &in.p, frames) {
 		return NotDropped
 	}
 	return QueueDelay

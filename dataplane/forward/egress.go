@@ -190,7 +190,8 @@ func (e *Egress) one(f *frame.Frame) {
 	reason := faultReasons[e.p.Parse(b)]
 	size, frames, bytes := 0, 1, len(b)
 	if reason == NotDropped && f.Offload.GSOType != header.GSONone {
-		if size, reason = segmentSize(b, &e.p, &f.Offload); reason == NotDropped {
+		size, reason = segmentSize(b, &e.p, &f.Offload)
+		if reason == NotDropped {
 			payload := gso.Payload(&e.p)
 			frames = gso.Segments(payload, size)
 			bytes = frames*int(e.p.PayloadOff) + payload
@@ -203,7 +204,8 @@ func (e *Egress) one(f *frame.Frame) {
 	}
 	if reason == NotDropped && e.net.Isolate {
 		answered := false
-		if answered, reason = e.isolated(b); answered {
+		answered, reason = e.isolated(b)
+		if answered {
 			return
 		}
 	}
@@ -315,7 +317,8 @@ func (e *Egress) reaches(id fdb.VTEPID) bool {
 func (e *Egress) flood(f *frame.Frame, size int, s Send) {
 	flood := e.net.flood()
 	if e.seal != 0 {
-		if flood = e.withKeys(flood); len(flood) == 0 && len(e.keyless.list) > 0 {
+		flood = e.withKeys(flood)
+		if len(flood) == 0 && len(e.keyless.list) > 0 {
 			e.refuse(SealNoKey, f, size, s.Frames, s.Bytes)
 			return
 		}

@@ -172,7 +172,8 @@ func (in *Ingress) forget() {
 
 // receive determines whether r is a train or a superframe, and handles each datagram.
 func (in *Ingress) receive(r *Received) {
-	if in.congested = r.Congested; r.key != nil {
+	in.congested = r.Congested
+	if r.key != nil {
 		in.receiveOpened(r)
 		return
 	}
@@ -181,7 +182,8 @@ func (in *Ingress) receive(r *Received) {
 		in.known = false
 	}
 	if !in.known {
-		if in.vtep, in.known = in.view.byAddr[r.From]; in.known && in.queue.again == nil {
+		in.vtep, in.known = in.view.byAddr[r.From]
+		if in.known && in.queue.again == nil {
 			in.view.vteps[in.vtep].heard.Store(in.now) // once per batch and source
 		}
 	}
@@ -270,7 +272,8 @@ func (in *Ingress) datagram(b []byte, size int) {
 	fault := in.p.Parse(f)
 	frames, bytes, stride := 1, len(f), size
 	if fault == frame.Sound {
-		if size = superSize(f, &in.p, size, o.net); size != 0 {
+		size = superSize(f, &in.p, size, o.net)
+		if size != 0 {
 			payload := gso.Payload(&in.p)
 			frames = gso.Segments(payload, size)
 			bytes = frames*int(in.p.PayloadOff) + payload
@@ -456,7 +459,8 @@ func (in *Ingress) sink(vni addr.VNI) *sink {
 		if n == nil {
 			return nil
 		}
-		if o = in.sinks[vni]; o == nil || o.net != n {
+		o = in.sinks[vni]
+		if o == nil || o.net != n {
 			o = &sink{net: n, gro: gro.New(n.TAP.Super)}
 			in.sinks[vni] = o
 		}

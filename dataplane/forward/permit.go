@@ -27,7 +27,8 @@ func (n *Network) SetPermit(mac addr.MAC, p addr.Permit) {
 	if old := n.permits.Load(); old != nil {
 		next.by = maps.Clone(old.by)
 	}
-	if next.by[mac] = p; p.IsZero() {
+	next.by[mac] = p
+	if p.IsZero() {
 		delete(next.by, mac)
 	}
 	for _, p := range next.by {

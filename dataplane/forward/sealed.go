@@ -69,7 +69,8 @@ func (e *Egress) Seal() bool {
 			continue
 		}
 		var ok bool
-		if out, ok = e.sealSend(out, &s, key.Lane(e.opt.Sealer.lane)); !ok {
+		out, ok = e.sealSend(out, &s, key.Lane(e.opt.Sealer.lane))
+		if !ok {
 			e.Report(&s, s.Frames, s.Bytes, SealNoKey)
 			continue
 		}
@@ -103,7 +104,8 @@ func (e *Egress) sealSend(out []byte, s *Send, lane *seal.Lane) ([]byte, bool) {
 			}
 		}
 		var ok bool
-		if out, ok = lane.Seal(out, datagram); !ok {
+		out, ok = lane.Seal(out, datagram)
+		if !ok {
 			e.Pieces = e.Pieces[:first]
 			return out[:start], false
 		}
@@ -237,7 +239,8 @@ func (in *Ingress) open(b []byte) {
 	s := &in.sealed
 	k := s.last
 	if k == nil || k.Index() != index {
-		if k = in.view.keys.opening[index]; k == nil {
+		k = in.view.keys.opening[index]
+		if k == nil {
 			if u := (UnknownKey{in.from, index}); len(in.UnknownKeys) == 0 || in.UnknownKeys[len(in.UnknownKeys)-1] != u {
 				in.UnknownKeys = append(in.UnknownKeys, u)
 			}

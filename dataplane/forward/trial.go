@@ -39,7 +39,8 @@ func (t *Tables) TryLeave(n *Network, f []byte, port uint16) Trial {
 		out.Answer = slices.Clone(e.Answers[0])
 	}
 	sends, pieces := e.Sends, e.Pieces
-	if out.Sealed = n.Sealed; n.Sealed {
+	out.Sealed = n.Sealed
+	if n.Sealed {
 		sends, pieces = e.clear.sends, e.clear.pieces
 	}
 	for i := range sends {
@@ -65,7 +66,8 @@ func (t *Tables) TryArrive(from netip.Addr, b []byte, sealed bool, port uint16) 
 	if len(b) >= header.VXLANLen+header.EthernetLen {
 		if n := t.view.Load().networks[header.VXLAN(b).VNI()]; n != nil {
 			var own *Network
-			if tables, own = t.privateCopy(n); own.Learning && !own.Isolate {
+			tables, own = t.privateCopy(n)
+			if own.Learning && !own.Isolate {
 				own.FDB = fdb.NewTable(1) // learn into a scratch table, but honour a static entry
 				src := header.Ethernet(b[header.VXLANLen:]).Src()
 				if at, ok := n.FDB.LookupStatic(src); ok {

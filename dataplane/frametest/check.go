@@ -150,7 +150,8 @@ func decode(frame []byte, state checksumState) (*Packet, error) {
 	t := p.Ethernet.EthernetType
 	for t == layers.EthernetTypeDot1Q || t == layers.EthernetTypeQinQ {
 		var v layers.Dot1Q
-		if rest, err = layer(&v, "VLAN", rest); err != nil {
+		rest, err = layer(&v, "VLAN", rest)
+		if err != nil {
 			return nil, err
 		}
 		p.VLANs = append(p.VLANs, v)
@@ -160,7 +161,8 @@ func decode(frame []byte, state checksumState) (*Packet, error) {
 	switch t {
 	case layers.EthernetTypeARP:
 		p.ARP = new(layers.ARP)
-		if rest, err = layer(p.ARP, "ARP", rest); err == nil && len(rest) > 0 && !padded {
+		rest, err = layer(p.ARP, "ARP", rest)
+		if err == nil && len(rest) > 0 && !padded {
 			err = fmt.Errorf("ARP: %d bytes behind it", len(rest))
 		}
 		p.Payload = nil
@@ -263,13 +265,15 @@ func (p *Packet) transport(proto uint8, b []byte, state checksumState) (err erro
 	switch {
 	case proto == header.ProtoTCP:
 		p.TCP = new(layers.TCP)
-		if p.Payload, err = layer(p.TCP, "TCP", b); err != nil {
+		p.Payload, err = layer(p.TCP, "TCP", b)
+		if err != nil {
 			return err
 		}
 		return verifyL4("TCP", state, p.TCP.Checksum, pseudo, b)
 	case proto == header.ProtoUDP:
 		p.UDP = new(layers.UDP)
-		if p.Payload, err = layer(p.UDP, "UDP", b); err != nil {
+		p.Payload, err = layer(p.UDP, "UDP", b)
+		if err != nil {
 			return err
 		}
 		if int(p.UDP.Length) != len(b) {
@@ -284,13 +288,15 @@ func (p *Packet) transport(proto uint8, b []byte, state checksumState) (err erro
 		return verifyL4("UDP", state, p.UDP.Checksum, pseudo, b)
 	case proto == header.ProtoICMP && p.IPv4 != nil:
 		p.ICMP = new(layers.ICMPv4)
-		if p.Payload, err = layer(p.ICMP, "ICMP", b); err != nil {
+		p.Payload, err = layer(p.ICMP, "ICMP", b)
+		if err != nil {
 			return err
 		}
 		return verifyL4("ICMP", checksumFull, p.ICMP.Checksum, 0, b)
 	case proto == header.ProtoICMPv6 && p.IPv6 != nil:
 		p.ICMPv6 = new(layers.ICMPv6)
-		if p.Payload, err = layer(p.ICMPv6, "ICMPv6", b); err != nil {
+		p.Payload, err = layer(p.ICMPv6, "ICMPv6", b)
+		if err != nil {
 			return err
 		}
 		if typ := b[0]; typ >= header.ICMPv6RouterSol && typ <= header.ICMPv6Redirect && p.IPv6.HopLimit != 255 {

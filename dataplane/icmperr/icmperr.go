@@ -162,7 +162,8 @@ func fragmentPayload(b []byte, p *frame.Parsed) (off int, first bool) {
 			continue
 		}
 		word := binary.BigEndian.Uint16(b[off+2:])
-		if off += header.IPv6FragmentLen; word != 0 { // 0 is an atomic fragment; another fragment header may follow
+		off += header.IPv6FragmentLen
+		if word != 0 { // 0 is an atomic fragment; another fragment header may follow
 			return off, word&0xfff8 == 0
 		}
 		next = b[off-header.IPv6FragmentLen]

@@ -44,10 +44,12 @@ func NewContainer(t Tunnel, address netip.Prefix) (*Container, error) {
 }
 
 func (c *Container) build(t Tunnel, address netip.Prefix) (err error) {
-	if c.Sandbox, err = NewNamespace(); err != nil {
+	c.Sandbox, err = NewNamespace()
+	if err != nil {
 		return err
 	}
-	if c.Namespace, err = NewNamespace(); err != nil {
+	c.Namespace, err = NewNamespace()
+	if err != nil {
 		return err
 	}
 	// The device is created here and then moved. An overlayd that shares the port notices only that.

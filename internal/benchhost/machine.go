@@ -98,7 +98,8 @@ func Offloads(device string) (on map[string]bool, fixed []string, err error) {
 		"tx-tcp6-segmentation", "tx-udp-segmentation", "tx-udp_tnl-csum-segmentation", "tx-udp_tnl-segmentation",
 	} {
 		if f, known := all[name]; known {
-			if on[name] = f.Active; !f.Available {
+			on[name] = f.Active
+			if !f.Available {
 				fixed = append(fixed, name)
 			}
 		}

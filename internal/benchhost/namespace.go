@@ -19,7 +19,8 @@ type Namespace struct{ handle netns.NsHandle }
 func NewNamespace() (*Namespace, error) {
 	n := &Namespace{handle: netns.None()}
 	err := osthread.Disposable(func() (err error) {
-		if n.handle, err = netns.New(); err != nil {
+		n.handle, err = netns.New()
+		if err != nil {
 			return err
 		}
 		for name, value := range map[string]string{"bridge/bridge-nf-call-iptables": "0", "bridge/bridge-nf-call-arptables": "0", "ipv6/conf/all/disable_ipv6": "1"} {

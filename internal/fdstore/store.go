@@ -89,7 +89,8 @@ func New(systemd string, capacity int, inherited map[int]string, log *slog.Logge
 		g.unclaimed = append(g.unclaimed, fd)
 	}
 	var err error
-	if s.socket, err = unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0); err != nil {
+	s.socket, err = unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
 		return nil, fmt.Errorf("open a socket for systemd's descriptor store: %w", err)
 	}
 	limit := unix.NsecToTimeval(timeout.Nanoseconds())
@@ -156,7 +157,8 @@ func (s *Store) setRefused(key string, n int) {
 	if s.refused[key] == n {
 		return
 	}
-	if s.refused[key] = n; n == 0 {
+	s.refused[key] = n
+	if n == 0 {
 		delete(s.refused, key)
 	}
 	missing, text := 0, ""

@@ -44,11 +44,13 @@ func (d *dump) list(t *nftables.Table, kind uint16, set string) (out []nft.Attrs
 		return d.Lists[key], nil
 	}
 	if d.conn == nil {
-		if d.conn, err = nft.Dial(); err != nil {
+		d.conn, err = nft.Dial()
+		if err != nil {
 			return nil, err
 		}
 	}
-	if out, err = d.conn.List(t, kind, set); len(out) > 0 {
+	out, err = d.conn.List(t, kind, set)
+	if len(out) > 0 {
 		d.Lists[key] = out
 	}
 	return out, err
@@ -56,7 +58,8 @@ func (d *dump) list(t *nftables.Table, kind uint16, set string) (out []nft.Attrs
 
 func (d *dump) legacyTables(l *layout) (names []string) {
 	if d.live {
-		if names = l.tables(); len(names) > 0 {
+		names = l.tables()
+		if len(names) > 0 {
 			_, err := exec.LookPath("iptables-legacy")
 			d.LegacySuffix = err == nil
 		}

@@ -22,7 +22,8 @@ func (e *evaluation) register(number nft.Attrs) value {
 
 // store pads v to 4 bytes, as the kernel does. nil is an unknown value of any length.
 func (e *evaluation) store(number nft.Attrs, v value) truth {
-	if e.device = false; v == nil {
+	e.device = false
+	if v == nil {
 		clear(e.register(number))
 	}
 	copy(e.register(number), slices.Concat(v, exact(make([]byte, -len(v)&3)...)))
@@ -65,7 +66,8 @@ func (r *Ruleset) compile(t *Table, name string, a nft.Attrs) step {
 		return byChance
 	case "numgen":
 		return load(unix.NFTA_NG_DREG, func(e *evaluation) value {
-			if e.rule.Random = number(unix.NFTA_NG_MODULUS) > 1; e.rule.Random {
+			e.rule.Random = number(unix.NFTA_NG_MODULUS) > 1
+			if e.rule.Random {
 				return nil
 			}
 			return exact(native(uint32(number(unix.NFTA_NG_OFFSET)))...)

@@ -132,7 +132,8 @@ func (l *layout) entries(table string) (block []byte, starts map[uint32]string, 
 	const tries = 5
 	for range tries {
 		about := info(info(table).bytes(0, infoLen))
-		if err = option(fd, l.level, getInfo, about); err != nil {
+		err = option(fd, l.level, getInfo, about)
+		if err != nil {
 			break
 		}
 		block, starts = info(table).bytes(0, entriesHeader+int(about.u32(infoSize))), map[uint32]string{}
@@ -142,7 +143,8 @@ func (l *layout) entries(table string) (block []byte, starts map[uint32]string, 
 				starts[about.u32(infoHooks+4*hook)] = name
 			}
 		}
-		if err = option(fd, l.level, getEntries, block); !errors.Is(err, unix.EAGAIN) { // the table has changed meanwhile
+		err = option(fd, l.level, getEntries, block)
+		if !errors.Is(err, unix.EAGAIN) { // the table has changed meanwhile
 			return block[entriesHeader:], starts, err
 		}
 	}

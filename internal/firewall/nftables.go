@@ -27,7 +27,8 @@ func (r *Ruleset) readNftables(want func(*Chain) bool) error {
 			if !want(c) {
 				continue
 			}
-			if r.Chains = append(r.Chains, c); c.Table.sets == nil {
+			r.Chains = append(r.Chains, c)
+			if c.Table.sets == nil {
 				if err := r.readTable(c.Table); err != nil {
 					return err
 				}
@@ -54,7 +55,8 @@ func baseChains(d *dump, family nftables.TableFamily) (out []*Chain, err error) 
 		if t == nil {
 			continue
 		}
-		if t.chains[name] = nil; hook == nil {
+		t.chains[name] = nil
+		if hook == nil {
 			continue
 		}
 		c := &Chain{

@@ -157,7 +157,8 @@ func (r *Ruleset) Through(p Packet, hooks ...Hook) Result {
 		if hook == Prerouting {
 			w.hook(r, ingress)
 		}
-		if w.hook(r, hook); hook == Postrouting {
+		w.hook(r, hook)
+		if hook == Postrouting {
 			w.hook(r, egress)
 		}
 	}
@@ -257,7 +258,8 @@ type walk struct {
 }
 
 func newWalk(p Packet) *walk {
-	if p.State = cmp.Or(p.State, New); p.mark == nil && !p.Class {
+	p.State = cmp.Or(p.State, New)
+	if p.mark == nil && !p.Class {
 		p.mark = exact(native(p.Mark)...)
 	}
 	return &walk{Result: Result{Packet: p}}
@@ -337,7 +339,8 @@ func (w *walk) chain(name string, reached truth, depth int) (out outcomes) {
 		w.mayHaveLeft = callerMayHaveLeft || out.accept != nil || out.returns
 		e := &evaluation{walk: w, holds: yes, reached: reached, rule: Rule{Base: w.base, Chain: name, Number: i + 1, Comment: r.comment}}
 		e.rule.Selective = w.selective
-		if w.rules++; w.rules > maxRules || depth > maxJumps {
+		w.rules++
+		if w.rules > maxRules || depth > maxJumps {
 			return outcomes{accept: &e.rule, drop: &e.rule}
 		}
 		hasVerdict := e.run(r)
@@ -397,7 +400,8 @@ type evaluation struct {
 // run reports whether the rule may match and has a verdict.
 func (e *evaluation) run(r rule) bool {
 	for _, s := range r.steps {
-		if e.holds = min(e.holds, s(e)); e.holds == no {
+		e.holds = min(e.holds, s(e))
+		if e.holds == no {
 			return false
 		} else if len(e.verdicts) > 0 {
 			return true

@@ -49,7 +49,8 @@ func newSet(a nft.Attrs, messages []nft.Attrs) *set {
 			copy(last, ends[at])
 		}
 		for k := range slices.Backward(last) {
-			if last[k]--; last[k] != 0xff {
+			last[k]--
+			if last[k] != 0xff {
 				break
 			}
 		}

@@ -63,7 +63,8 @@ func (b Blocker) Allow(root fs.FS, rules ...Rule) Fix {
 	default: // a rule has addresses of one family
 		var split []Rule
 		for _, r := range rules {
-			if split = append(split, Family([]Rule{r}, false)...); len(r.Src)+len(r.Dst) > 0 {
+			split = append(split, Family([]Rule{r}, false)...)
+			if len(r.Src)+len(r.Dst) > 0 {
 				split = append(split, Family([]Rule{r}, true)...)
 			}
 		}

@@ -140,7 +140,8 @@ func (b Blocker) firewalldEgress(rules []Rule) Fix {
 	var to []string
 	for _, r := range rules {
 		name, bound := b.Zone(r.Out, netip.Addr{})
-		if to = unique(to, []string{name}); !bound {
+		to = unique(to, []string{name})
+		if !bound {
 			to = []string{anyZone}
 			break
 		}
@@ -165,7 +166,8 @@ func (b Blocker) firewalldEgress(rules []Rule) Fix {
 func (b Blocker) firewalldRouted(rules []Rule) Fix {
 	var accept, reject []string
 	for _, r := range rules {
-		if accept = unique(accept, []string{r.rich(0, "accept")}); len(r.Dst) == 0 {
+		accept = unique(accept, []string{r.rich(0, "accept")})
+		if len(r.Dst) == 0 {
 			accept = unique(accept, exceptions(rules, r.Src))
 			reject = unique(reject, []string{r.rich(0, "reject")})
 		}

@@ -29,7 +29,8 @@ func (r Rule) Iptables() (words []string) {
 	add("-d", prefixes(r.Dst))
 	add("-i", plus(r.In))
 	add("-o", plus(r.Out))
-	if add("-p", r.Protocol); r.Port != 0 {
+	add("-p", r.Protocol)
+	if r.Port != 0 {
 		words = append(words, "--dport", r.port())
 	}
 	if r.State != "" {

@@ -93,7 +93,8 @@ func Hosts(addresses []netip.Addr) (out []netip.Prefix) {
 func list(all []netip.Prefix) string {
 	texts := make([]string, len(all))
 	for i, p := range all {
-		if texts[i] = p.Masked().String(); p.IsSingleIP() {
+		texts[i] = p.Masked().String()
+		if p.IsSingleIP() {
 			texts[i] = p.Addr().String()
 		}
 	}

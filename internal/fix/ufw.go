@@ -27,7 +27,8 @@ func (b Blocker) ufw(rules []Rule) (f Fix) {
 		if strings.Contains(b.Chain, "-user-") { // ahead of the operator's deny
 			words = append(words, "prepend")
 		}
-		if words = append(words, "allow"); r.In != "" {
+		words = append(words, "allow")
+		if r.In != "" {
 			words = append(words, "in", "on", plus(r.In))
 		}
 		if r.Out != "" {

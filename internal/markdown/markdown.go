@@ -55,7 +55,8 @@ func first(lines []string) (b Block, n int) {
 	case unindent(lines[0]) != lines[0]:
 		var code []string
 		for i := 0; i < len(lines) && (lines[i] == "" || unindent(lines[i]) != lines[i]); i++ {
-			if code = append(code, unindent(lines[i])); lines[i] != "" {
+			code = append(code, unindent(lines[i]))
+			if lines[i] != "" {
 				n = i + 1
 			}
 		}
@@ -63,7 +64,8 @@ func first(lines []string) (b Block, n int) {
 	}
 	b = Block{Kind: Paragraph, Text: strings.TrimSpace(lines[0])}
 	if m := marked.FindStringSubmatch(lines[0]); m != nil {
-		switch b.Mark, b.Text = m[1], m[2]; b.Mark[0] {
+		b.Mark, b.Text = m[1], m[2]
+		switch b.Mark[0] {
 		case '#':
 			b.Kind = Heading
 			return b, 1

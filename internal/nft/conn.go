@@ -42,7 +42,8 @@ func Dial() (*Conn, error) {
 	c.Conn, err = nftables.New(nftables.AsLasting(), nftables.WithSockOptions(func(s *netlink.Conn) (err error) {
 		c.socket = s
 		c.raw, err = s.SyscallConn()
-		if err = errors.Join(err, s.SetReadBuffer(socketBuffer), s.SetWriteBuffer(socketBuffer), s.SetDeadline(time.Now().Add(timeout))); err != nil {
+		err = errors.Join(err, s.SetReadBuffer(socketBuffer), s.SetWriteBuffer(socketBuffer), s.SetDeadline(time.Now().Add(timeout)))
+		if err != nil {
 			s.Close()
 		}
 		return err
@@ -89,7 +90,8 @@ func (c *Conn) request(t *nftables.Table, kind, flags uint16, each func(Attrs), 
 	if err != nil {
 		return false, err
 	}
-	switch interrupted, err = c.exchange(message(unix.NFNL_SUBSYS_NFTABLES<<8|kind, flags, t.Family, data), each); {
+	interrupted, err = c.exchange(message(unix.NFNL_SUBSYS_NFTABLES<<8|kind, flags, t.Family, data), each)
+	switch {
 	case err == nil, errors.Is(err, unix.ENOENT):
 		return interrupted, nil
 	case errors.Is(err, unix.EINVAL): // nfnetlink has no such subsystem
@@ -101,7 +103,8 @@ func (c *Conn) request(t *nftables.Table, kind, flags uint16, each func(Attrs), 
 // exchange sends a message, and calls each for every answer.
 func (c *Conn) exchange(m []byte, each func(Attrs)) (interrupted bool, err error) {
 	closed := c.raw.Control(func(fd uintptr) {
-		if _, err = unix.Write(int(fd), m); err != nil {
+		_, err = unix.Write(int(fd), m)
+		if err != nil {
 			return
 		}
 		err = receive(fd, func(h syscall.NlMsghdr, a Attrs) {

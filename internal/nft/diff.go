@@ -47,7 +47,8 @@ func (tx *transaction) fail(err error) { tx.err = cmp.Or(tx.err, err) }
 
 func (tx *transaction) at(phase int, step func()) {
 	tx.steps[phase] = append(tx.steps[phase], step)
-	if tx.change = max(tx.change, Pruned); phase >= addObjects {
+	tx.change = max(tx.change, Pruned)
+	if phase >= addObjects {
 		tx.change = Written
 	}
 }
@@ -248,7 +249,8 @@ func (tx *transaction) set(s Set) {
 	tx.elements(deleteReferences, tx.conn.SetDeleteElements, s, old, s.Elements)
 	tx.elements(addReferences, tx.conn.SetAddElements, s, s.Elements, old)
 	tx.at(addObjects, func() {
-		if tx.have.sets[s.Name] = s.Elements; !exists {
+		tx.have.sets[s.Name] = s.Elements
+		if !exists {
 			tx.addSet(&s.Set, nil)
 		}
 	})

@@ -30,7 +30,8 @@ func (t *Table) Own() error {
 		message(unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWTABLE, unix.NLM_F_CREATE, t.id.Family, data),
 		message(unix.NFNL_MSG_BATCH_END, 0, 0, nil))
 	closed := t.conn.raw.Control(func(fd uintptr) {
-		if _, err = unix.Write(int(fd), batch); err == nil {
+		_, err = unix.Write(int(fd), batch)
+		if err == nil {
 			err = receive(fd, func(syscall.NlMsghdr, Attrs) {})
 		}
 	})

@@ -46,16 +46,20 @@ func (c *Conn) generation(t *nftables.Table) (n uint64, err error) {
 
 func (c *Conn) read(t *nftables.Table) (s *state, err error) {
 	s = &state{chains: map[string]chainState{}, sets: map[string]map[string]string{}, counters: map[string]Count{}, timeouts: map[string]policy{}}
-	if s.exists, err = c.exists(t); !s.exists {
+	s.exists, err = c.exists(t)
+	if !s.exists {
 		return s, err
 	}
-	if s.chains, err = c.rules(t); err != nil {
+	s.chains, err = c.rules(t)
+	if err != nil {
 		return nil, err
 	}
-	if s.sets, err = c.sets(t); err != nil {
+	s.sets, err = c.sets(t)
+	if err != nil {
 		return nil, err
 	}
-	if s.counters, s.timeouts, err = c.objects(t); err != nil {
+	s.counters, s.timeouts, err = c.objects(t)
+	if err != nil {
 		return nil, err
 	}
 	return s, c.dump(t, unix.NFT_MSG_GETCHAIN, func(a Attrs) { // which adds the empty chains
@@ -86,7 +90,8 @@ func (c *Conn) sets(t *nftables.Table) (map[string]map[string]string, error) {
 		if err != nil || f&unix.NFT_SET_ANONYMOUS != 0 {
 			continue
 		}
-		if out[name] = map[string]string{}; f&unix.NFT_SET_EVAL == 0 {
+		out[name] = map[string]string{}
+		if f&unix.NFT_SET_EVAL == 0 {
 			err = c.elements(t, name, func(key string, e Attrs) {
 				data := e.Get(unix.NFTA_SET_ELEM_DATA)
 				out[name][key] = string(data.Get(unix.NFTA_DATA_VALUE)) + data.Get(unix.NFTA_DATA_VERDICT).Get(unix.NFTA_VERDICT_CHAIN).Text()

@@ -61,7 +61,8 @@ func Delete(family nftables.TableFamily, name string) error {
 func (t *Table) Close() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.known = nil; t.watcher != nil {
+	t.known = nil
+	if t.watcher != nil {
 		t.watcher.Close()
 	}
 	return t.conn.Close()

@@ -73,7 +73,8 @@ func (t *Table) policies(want []Timeouts) (map[string]policy, error) {
 	out := map[string]policy{}
 	for _, w := range want {
 		p, err := t.conn.defaultTimeouts(w.Protocol)
-		if t.noTimeouts = errors.Is(err, unix.EINVAL) || Unsupported(err); t.noTimeouts { // each further request would run modprobe
+		t.noTimeouts = errors.Is(err, unix.EINVAL) || Unsupported(err)
+		if t.noTimeouts { // each further request would run modprobe
 			return nil, nil
 		} else if err != nil {
 			return nil, err

@@ -66,10 +66,11 @@ func watch(watched func(string) bool, changed func(), own uint32) (*Watcher, err
 	}
 	w := &Watcher{watched: watched, changed: changed, file: os.NewFile(uintptr(fd), "nftables watch")}
 	w.raw, err = w.file.SyscallConn()
-	if err = errors.Join(err,
+	err = errors.Join(err,
 		unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}),
 		unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Groups: 1 << (unix.NFNLGRP_NFTABLES - 1)}),
-	); err != nil {
+	)
+	if err != nil {
 		w.file.Close()
 		return nil, fmt.Errorf("watching nftables: %w", err)
 	}
@@ -93,7 +94,8 @@ func (w *Watcher) drain(fd uintptr) {
 		touched = touched || h.Type != unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWGEN && w.watched(a.Get(tableAttribute).Text())
 	})
 	if touched || lost != nil {
-		if w.dirty = true; w.changed != nil {
+		w.dirty = true
+		if w.changed != nil {
 			w.changed()
 		}
 	}

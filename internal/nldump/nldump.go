@@ -11,7 +11,8 @@ const attempts = 10
 // Retry calls dump until it is not interrupted, ten times at most. It returns the last result and its error.
 func Retry[T any](dump func() (T, error)) (result T, err error) {
 	for range attempts {
-		if result, err = dump(); !errors.Is(err, netlink.ErrDumpInterrupted) {
+		result, err = dump()
+		if !errors.Is(err, netlink.ErrDumpInterrupted) {
 			break
 		}
 	}

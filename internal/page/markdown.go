@@ -35,7 +35,8 @@ func (p *Page) Markdown(text string, width int) {
 
 func (p *Page) code(text string) {
 	for line := range strings.Lines(text) {
-		if line = strings.TrimSuffix(line, "\n"); line != "" {
+		line = strings.TrimSuffix(line, "\n")
+		if line != "" {
 			p.Printf("    %s", p.Style(Cyan, line))
 		}
 		p.Printf("\n")
@@ -67,7 +68,8 @@ func (p *Page) paragraph(text string, indent, width int) {
 			case !p.colour:
 				return ""
 			}
-			if bold = !bold; bold {
+			bold = !bold
+			if bold {
 				return "\x1b[" + Bold + "m"
 			}
 			return "\x1b[0m"

@@ -112,7 +112,8 @@ func (c *compiler) class(s *Subject, d Direction, selecting []*Policy) string {
 	class, isolated := Class{Direction: d, Audit: !enforced}, enforced
 	for _, p := range selecting {
 		if p.Isolates[d] && p.Audit == class.Audit {
-			if isolated = true; len(p.Rules[d]) > 0 {
+			isolated = true
+			if len(p.Rules[d]) > 0 {
 				class.Lists = append(class.Lists, c.list(p, d))
 			}
 		}

@@ -39,7 +39,8 @@ func newIndex(w *World) *index {
 		if x.byTerm[term{group: s.Group}] == nil {
 			x.groups = append(x.groups, s.Group)
 		}
-		if add(term{group: s.Group}); s.Local {
+		add(term{group: s.Group})
+		if s.Local {
 			add(term{idTerm, s.Group, s.ID, ""})
 		}
 		for _, name := range s.Names {

@@ -59,7 +59,8 @@ func (p Spec) Dynamic() bool { return p.Endpoint.Len() > 0 && p.Host.Len() != p.
 // Parse reads what `docker run -p` takes: [[ADDRESS:][PORTS]:]PORTS[/tcp|/udp|/sctp], or
 // published=PORTS,target=PORTS,protocol=PROTOCOL.
 func Parse(s string) (p Spec, err error) {
-	if err = p.parse(s); err != nil {
+	err = p.parse(s)
+	if err != nil {
 		return p, fmt.Errorf("%s: %w", printable.Quote(s), err)
 	}
 	return p, nil
@@ -86,7 +87,8 @@ func ParseHost(s string) (p Spec, err error) {
 
 func (p *Spec) parse(s string) (err error) {
 	if strings.Contains(s, "=") {
-		if s, err = shortForm(s); err != nil {
+		s, err = shortForm(s)
+		if err != nil {
 			return err
 		}
 	}
@@ -95,7 +97,8 @@ func (p *Spec) parse(s string) (err error) {
 		return err
 	}
 	host, endpoint := cutLast(rest)
-	if p.Endpoint, err = parsePorts(endpoint); err != nil {
+	p.Endpoint, err = parsePorts(endpoint)
+	if err != nil {
 		return err
 	}
 	if err := p.parseHost(host); err != nil {
@@ -144,7 +147,8 @@ func (p *Spec) cutProtocol(s string) (rest string, err error) {
 func (p *Spec) parseHost(s string) (err error) {
 	address, ports := cutLast(s)
 	if strings.Trim(ports, "0") != "" {
-		if p.Host, err = parsePorts(ports); err != nil {
+		p.Host, err = parsePorts(ports)
+		if err != nil {
 			return err
 		}
 	}
@@ -156,7 +160,8 @@ func (p *Spec) parseHost(s string) (err error) {
 		text = text[1 : len(text)-1]
 	}
 	a, err := netip.ParseAddr(text)
-	if p.Address = a.Unmap(); err != nil || a.Zone() != "" || p.Address.IsMulticast() {
+	p.Address = a.Unmap()
+	if err != nil || a.Zone() != "" || p.Address.IsMulticast() {
 		return fmt.Errorf("%s is not an address of a host; write it as in 192.0.2.1:8080:80 or [2001:db8::1]:8080:80", printable.Quote(address))
 	}
 	return nil
@@ -218,12 +223,14 @@ func Format(ports []Pair) (out []string) {
 	for _, p := range ports {
 		ranged := p.Ranged || len(ports) > listedSingly
 		at, extends := growing[p.spec()]
-		if delete(growing, p.spec()); extends && ranged {
+		delete(growing, p.spec())
+		if extends && ranged {
 			specs[at].Host.Last, specs[at].Endpoint.Last = p.Port, p.ToPort
 		} else {
 			at, specs = len(specs), append(specs, p.spec())
 		}
-		if p.Port, p.ToPort = p.Port+1, p.ToPort+1; ranged {
+		p.Port, p.ToPort = p.Port+1, p.ToPort+1
+		if ranged {
 			growing[p.spec()] = at
 		}
 	}

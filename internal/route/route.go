@@ -98,11 +98,13 @@ func lookup(f Flow) (Route, error) {
 	if err != nil {
 		return Route{}, fmt.Errorf("look up its device, index %d: %w", r.Index, err)
 	}
-	if r.Src, r.Device = cmp.Or(f.Src, r.Src), l.Attrs().Name; !r.Src.IsValid() {
+	r.Src, r.Device = cmp.Or(f.Src, r.Src), l.Attrs().Name
+	if !r.Src.IsValid() {
 		return Route{}, fmt.Errorf("device %q has no %s address to send from", r.Device, family(f.Dst))
 	}
 	limited := r.MTU > 0
-	if r.MTU = l.Attrs().MTU; limited {
+	r.MTU = l.Attrs().MTU
+	if limited {
 		// The FIB entry excludes learned MTUs. If the kernel does not support this query, assume no limit.
 		if entry, err := ask(f, device, unix.RTM_F_FIB_MATCH); err == nil && entry.MTU > 0 {
 			r.MTU = min(r.MTU, entry.MTU)

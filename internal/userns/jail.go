@@ -58,7 +58,8 @@ func Jail(args ...string) (*exec.Cmd, error) {
 	}
 	if uid == 0 {
 		var err error
-		if uid, err = spareID(); err != nil {
+		uid, err = spareID()
+		if err != nil {
 			return nil, err
 		}
 		gid = uid

@@ -43,10 +43,12 @@ func Open(name, keep string) (*Space, error) {
 	var err error
 	for range 100 { // another process may be creating the space, or its holder may be exiting
 		var s *Space
-		if s, err = Join(name); !errors.Is(err, ErrNoSpace) {
+		s, err = Join(name)
+		if !errors.Is(err, ErrNoSpace) {
 			return s, err
 		}
-		if s, err = create(name, keep); !errors.Is(err, unix.EADDRINUSE) {
+		s, err = create(name, keep)
+		if !errors.Is(err, unix.EADDRINUSE) {
 			return s, err
 		}
 		time.Sleep(20 * time.Millisecond)
@@ -169,7 +171,8 @@ func receive(conn *net.UnixConn) (*Space, error) {
 		err = errors.New(string(buf[1:n]))
 	default:
 		var messages []unix.SocketControlMessage
-		if messages, err = unix.ParseSocketControlMessage(oob[:oobn]); len(messages) == 1 {
+		messages, err = unix.ParseSocketControlMessage(oob[:oobn])
+		if len(messages) == 1 {
 			s.namespaces, err = unix.ParseUnixRights(&messages[0])
 		}
 		if err == nil && len(s.namespaces) != len(kinds()) {

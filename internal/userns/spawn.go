@@ -90,7 +90,8 @@ func (s *Space) spawn(command Command) (*os.Process, error) {
 		c.namespaces = c.namespaces[1:]
 	}
 	for i, f := range command.Files {
-		if c.files[i] = -1; f != nil {
+		c.files[i] = -1
+		if f != nil {
 			c.files[i] = int(f.Fd())
 		}
 	}
@@ -150,7 +151,8 @@ func reap(pid int) {
 //go:nosplit
 //go:norace
 func (c *child) fork() (pid uintptr, errno syscall.Errno) {
-	if pid, _, errno = syscall.RawSyscall6(unix.SYS_CLONE, uintptr(unix.SIGCHLD), 0, 0, 0, 0, 0); pid != 0 || errno != 0 {
+	pid, _, errno = syscall.RawSyscall6(unix.SYS_CLONE, uintptr(unix.SIGCHLD), 0, 0, 0, 0, 0)
+	if pid != 0 || errno != 0 {
 		return pid, errno
 	}
 	for i := 0; i < len(c.namespaces) && errno == 0; i++ {
@@ -162,7 +164,8 @@ func (c *child) fork() (pid uintptr, errno syscall.Errno) {
 	if errno == 0 && pid == 0 {
 		errno = c.exec()
 	}
-	if c.word = int32(pid); errno != 0 {
+	c.word = int32(pid)
+	if errno != 0 {
 		c.word = -int32(errno)
 	}
 	syscall.RawSyscall6(unix.SYS_WRITE, uintptr(c.report), uintptr(unsafe.Pointer(&c.word)), 4, 0, 0, 0)
@@ -178,7 +181,8 @@ func (c *child) fork() (pid uintptr, errno syscall.Errno) {
 func (c *child) exec() (errno syscall.Errno) {
 	syscall.RawSyscall6(unix.SYS_CAPGET, uintptr(unsafe.Pointer(&c.header)), uintptr(unsafe.Pointer(&c.caps)), 0, 0, 0, 0)
 	c.caps[0].Inheritable, c.caps[1].Inheritable = c.caps[0].Permitted, c.caps[1].Permitted
-	if _, _, errno = syscall.RawSyscall6(unix.SYS_CAPSET, uintptr(unsafe.Pointer(&c.header)), uintptr(unsafe.Pointer(&c.caps)), 0, 0, 0, 0); errno != 0 {
+	_, _, errno = syscall.RawSyscall6(unix.SYS_CAPSET, uintptr(unsafe.Pointer(&c.header)), uintptr(unsafe.Pointer(&c.caps)), 0, 0, 0, 0)
+	if errno != 0 {
 		return errno
 	}
 	for capability := range uintptr(64) { // the kernel refuses those that it does not know

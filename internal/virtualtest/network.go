@@ -81,7 +81,8 @@ func (n *Network) DialFrom(ctx context.Context, from netip.Addr, address string)
 	if n.Reachable.IsValid() && !n.Reachable.Contains(to.Addr()) || n.cut(from, to.Addr()) != nil {
 		<-ctx.Done()
 	}
-	if err = ctx.Err(); err == nil {
+	err = ctx.Err()
+	if err == nil {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		err = syscall.ECONNREFUSED

@@ -40,7 +40,8 @@ func (w *Watchdog) Watch(ctx context.Context, part string, patience Patience, pr
 			w.overdue.Add(1)
 			w.log.Error("a part of overlayd hangs; systemd will restart it", "part", part, "for", limit)
 		})
-		if probe(); !late.Stop() {
+		probe()
+		if !late.Stop() {
 			w.overdue.Add(-1)
 		}
 	}

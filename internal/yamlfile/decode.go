@@ -187,7 +187,8 @@ func eachKey(node *yaml.Node, visited map[string]bool, visit func(key string, li
 		lines[key] = line
 		switch {
 		case key == "<<" && keyNode.ShortTag() == "!!merge":
-			if merged = []*yaml.Node{value}; resolve(value).Kind == yaml.SequenceNode {
+			merged = []*yaml.Node{value}
+			if resolve(value).Kind == yaml.SequenceNode {
 				merged = resolve(value).Content
 			}
 		case !visited[key]:
@@ -198,7 +199,8 @@ func eachKey(node *yaml.Node, visited map[string]bool, visit func(key string, li
 		}
 	}
 	for _, m := range merged {
-		if m = resolve(m); m.Kind != yaml.MappingNode {
+		m = resolve(m)
+		if m.Kind != yaml.MappingNode {
 			return errorf(lines["<<"], "a group of keys is wanted here, not %s: write <<: *anchor", kindName(m)).under("<<")
 		}
 		if err := eachKey(m, visited, visit); err != nil {

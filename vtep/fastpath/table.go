@@ -127,7 +127,8 @@ func (t *Table) open() error {
 	if err != nil {
 		return fmt.Errorf("making a BPF map, which needs CAP_BPF: %w", err)
 	}
-	if t.burstReader, err = ringbuf.NewReader(t.bursts); err != nil {
+	t.burstReader, err = ringbuf.NewReader(t.bursts)
+	if err != nil {
 		return fmt.Errorf("mapping the memory of a BPF ring buffer: %w", err)
 	}
 	if err := errors.Join(t.leaveGates.open(gates), t.arriveGates.open(gates), t.counters.open(counters)); err != nil {
@@ -312,7 +313,8 @@ func (m *memory[T]) open(n int) error {
 	var one T
 	var err error
 	// The kernel maps whole pages.
-	if m.mem, err = unix.Mmap(m.m.FD(), 0, n*int(unsafe.Sizeof(one)), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED); err != nil {
+	m.mem, err = unix.Mmap(m.m.FD(), 0, n*int(unsafe.Sizeof(one)), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	if err != nil {
 		return err
 	}
 	m.all = unsafe.Slice((*T)(unsafe.Pointer(&m.mem[0])), n)

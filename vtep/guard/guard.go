@@ -76,7 +76,8 @@ func (k *Keeper) Close() error { return k.table.Close() }
 // while they exist, so a restarted daemon leaves no gap. On an error nothing has changed.
 func (k *Keeper) Apply(ports []Port) (changed bool, err error) {
 	for range attempts {
-		if changed, err = k.apply(ports); !errors.Is(err, unix.ENOENT) {
+		changed, err = k.apply(ports)
+		if !errors.Is(err, unix.ENOENT) {
 			break
 		}
 	}

@@ -94,7 +94,8 @@ func (h *Host) ClampDocker(bridge string) {
 		return
 	}
 	err := h.table.Set(dockerPart, clamp([]string{bridge}))
-	if h.health.Set(cannotClamp, dockerPart, err, "bridges", bridge); err == nil {
+	h.health.Set(cannotClamp, dockerPart, err, "bridges", bridge)
+	if err == nil {
 		h.docker = bridge
 	}
 }

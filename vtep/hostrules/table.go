@@ -163,7 +163,8 @@ func (t *Table) Run(ctx context.Context) error {
 	loop.Run(ctx, changed, func() time.Duration {
 		err := t.repair()
 		problems.Set(cannotRestore, "", err, "table", "inet "+TableName)
-		if loop.Sleep(ctx, pause); err != nil {
+		loop.Sleep(ctx, pause)
+		if err != nil {
 			return retry
 		}
 		return loop.Idle
@@ -177,7 +178,8 @@ func (t *Table) repair() (err error) {
 	defer t.mu.Unlock()
 	for _, owner := range slices.Sorted(maps.Keys(t.parts)) {
 		changed, failed := write(owner, t.parts[owner])
-		if err = errors.Join(err, failed); changed {
+		err = errors.Join(err, failed)
+		if changed {
 			t.log.Warn("restored nftables rules of overlayd that something else had removed", "table", "inet "+TableName, "chains", owner+"_*")
 		}
 	}

@@ -26,7 +26,8 @@ func (w *Writer) In(kind nftables.SetDatatype, invert bool, elements ...[]byte) 
 
 // Count counts the packet under a name, which Table.Counts returns.
 func (w *Writer) Count(name string) []expr.Any {
-	if name = w.prefix + name; !slices.Contains(*w.counters, name) {
+	name = w.prefix + name
+	if !slices.Contains(*w.counters, name) {
 		*w.counters = append(*w.counters, name)
 	}
 	return nft.Counter(name)

@@ -78,7 +78,8 @@ func (d *Device) open() error {
 		return fmt.Errorf("looking up %s: %w", d.Name, err)
 	}
 	d.Index = l.Attrs().Index
-	if d.prog, err = load(); err != nil {
+	d.prog, err = load()
+	if err != nil {
 		return err
 	}
 	d.hook, err = link.AttachTCX(link.TCXOptions{Interface: d.Index, Program: d.prog, Attach: ebpf.AttachTCXIngress})

@@ -118,7 +118,8 @@ func (r *repair) bridge(want Bridge) {
 		return
 	}
 	r.do(ok, "the bridge", func() (err error) {
-		if err = addBridge(); err == nil {
+		err = addBridge()
+		if err == nil {
 			l, err = linkByName(SandboxBridge)
 		}
 		return err
@@ -294,7 +295,8 @@ func setSysctls(device string, all ...sysctlValue) error {
 		protocol, rest, _ := strings.Cut(strings.TrimPrefix(name, "net/"), "/")
 		var err error
 		if dir := "/proc/sys/net/" + protocol; root == nil || root.Name() != dir {
-			if root, err = os.OpenRoot(dir); err == nil {
+			root, err = os.OpenRoot(dir)
+			if err == nil {
 				defer root.Close()
 			}
 		}

@@ -29,7 +29,8 @@ func configure(index int, v Veth, up bool, out *Connected) error {
 	out.Interface, out.Lowered = l.Attrs().Name, v.Lowered
 	if v.Router && out.Interface != v.Interface { // rules of the host use this name
 		r.do(false, "name of "+v.Interface, func() error { return rename(l, v.Interface) })
-		if l, err = netlink.LinkByIndex(index); err != nil {
+		l, err = netlink.LinkByIndex(index)
+		if err != nil {
 			return fmt.Errorf("find the gateway interface, index %d: %w", index, err)
 		}
 		out.Interface = l.Attrs().Name

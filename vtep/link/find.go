@@ -45,7 +45,8 @@ func FindNamespace(id Identity) string {
 		}
 		if n, err := OpenNamespace(name); err == nil {
 			cookie := n.ID()
-			if n.Close(); cookie == id.Cookie {
+			n.Close()
+			if cookie == id.Cookie {
 				return name
 			}
 		}
@@ -168,7 +169,8 @@ func NamespacesByID(ids ...int) map[int]string {
 	}
 	for name, f := range namespaces() {
 		if id := nsfile.ID(f.Path); id != nsfile.NoID && slices.Contains(ids, id) {
-			if out[id] = name; len(out) == len(ids) {
+			out[id] = name
+			if len(out) == len(ids) {
 				break
 			}
 		}

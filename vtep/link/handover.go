@@ -84,7 +84,8 @@ func (s *Sandbox) Resize(netns string, v Veth) (out Connected, err error) {
 			}
 			out.Interface = l.Attrs().Name
 			r := repair{}
-			if r.setMTU(l, v); path == netns {
+			r.setMTU(l, v)
+			if path == netns {
 				r.given(l, v, &out)
 			}
 			out.Repaired = r.done
@@ -101,7 +102,8 @@ const toolMetric = 1024
 // given compares the interface with the runtime's configuration. The first call only records the current state.
 func (r *repair) given(l netlink.Link, v Veth, out *Connected) {
 	a := l.Attrs()
-	if out.Given = v.Given; a.RawFlags&unix.IFF_UP == 0 {
+	out.Given = v.Given
+	if a.RawFlags&unix.IFF_UP == 0 {
 		out.Down = true
 		return
 	}
@@ -160,7 +162,8 @@ func (r *repair) given(l netlink.Link, v Veth, out *Connected) {
 		}
 	}
 	r.fail(lacks.err)
-	if out.Lacks = lacks.dryRun && len(lacks.done) > 0; !out.Lacks {
+	out.Lacks = lacks.dryRun && len(lacks.done) > 0
+	if !out.Lacks {
 		r.done = append(r.done, lacks.done...)
 	}
 }

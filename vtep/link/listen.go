@@ -23,10 +23,12 @@ func (s *Sandbox) Listen(port uint16) (net.PacketConn, net.Listener, error) {
 		if err := setSysctl("net/ipv4/ip_unprivileged_port_start", "0"); err != nil {
 			return err
 		}
-		if udp, err = all.ListenPacket(context.Background(), "udp", at); err != nil {
+		udp, err = all.ListenPacket(context.Background(), "udp", at)
+		if err != nil {
 			return err
 		}
-		if tcp, err = all.Listen(context.Background(), "tcp", at); err != nil {
+		tcp, err = all.Listen(context.Background(), "tcp", at)
+		if err != nil {
 			return errors.Join(err, udp.Close())
 		}
 		return nil

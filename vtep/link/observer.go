@@ -56,7 +56,8 @@ func (o *Observer) Add(c *Namespace) error {
 	defer c.mu.RUnlock()
 	number := -1
 	err := o.at.Do(func() (err error) {
-		if number, err = netlink.GetNetNsIdByFd(c.fd); err != nil || number >= 0 {
+		number, err = netlink.GetNetNsIdByFd(c.fd)
+		if err != nil || number >= 0 {
 			return err
 		}
 		const any = -1
@@ -140,7 +141,8 @@ func (p *nsidSocket) Read(b []byte) (n int, err error) {
 		n, more, _, _, err = unix.Recvmsg(int(fd), b, p.rest, unix.MSG_DONTWAIT)
 		return !errors.Is(err, unix.EAGAIN)
 	})
-	if err = errors.Join(rerr, err); err != nil {
+	err = errors.Join(rerr, err)
+	if err != nil {
 		return 0, err
 	}
 	all, err := unix.ParseSocketControlMessage(p.rest[:more])

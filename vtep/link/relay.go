@@ -97,7 +97,8 @@ func (s *Sandbox) newRelay(r *Relay, alias string) error {
 		return err
 	}
 	var err error
-	if r.Outside, err = prepareRelayEnd(r.Name, alias); err == nil {
+	r.Outside, err = prepareRelayEnd(r.Name, alias)
+	if err == nil {
 		err = s.Do(func() (err error) { r.Inside, err = prepareRelayEnd(relayInside, alias); return err })
 	}
 	if err == nil { // makes the kernel segment superframes that a program sends from this end

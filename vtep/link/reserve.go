@@ -61,7 +61,8 @@ func bindTo(udp bool, a netip.AddrPort, reuse bool) (fd int, err error) {
 	if udp {
 		kind = unix.SOCK_DGRAM
 	}
-	if fd, err = unix.Socket(family, kind|unix.SOCK_CLOEXEC, 0); err != nil {
+	fd, err = unix.Socket(family, kind|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
 		return -1, err
 	}
 	if family == unix.AF_INET6 {

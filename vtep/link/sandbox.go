@@ -48,7 +48,8 @@ func OpenSandbox(vni addr.VNI, host uint64) (s *Sandbox, adopted bool, err error
 		return nil, false, err
 	}
 	defer unlock()
-	if s, err = findSandbox(vni, host); s != nil || err != nil {
+	s, err = findSandbox(vni, host)
+	if s != nil || err != nil {
 		return s, s != nil, err
 	}
 	name := sandboxPrefix + vni.String()

@@ -42,7 +42,8 @@ func (s *Sandbox) WatchChanges(log *slog.Logger, changed func(Change)) (*Watchin
 func (s *Sandbox) watchChanges(log *slog.Logger, changed func(Change), rules func([]byte) bool) (*Watching, error) {
 	var route, filter *os.File
 	err := s.Do(func() (err error) {
-		if route, err = subscribe(unix.NETLINK_ROUTE, insideGroups); err != nil {
+		route, err = subscribe(unix.NETLINK_ROUTE, insideGroups)
+		if err != nil {
 			return err
 		}
 		filter, err = subscribe(unix.NETLINK_NETFILTER, 1<<(unix.NFNLGRP_NFTABLES-1))

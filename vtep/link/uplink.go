@@ -44,7 +44,8 @@ func BridgeOf(device string) string {
 	if err != nil || l.Attrs().MasterIndex == 0 {
 		return ""
 	}
-	if l, err = netlink.LinkByIndex(l.Attrs().MasterIndex); err != nil || l.Type() != "bridge" {
+	l, err = netlink.LinkByIndex(l.Attrs().MasterIndex)
+	if err != nil || l.Type() != "bridge" {
 		return ""
 	}
 	return l.Attrs().Name

@@ -201,7 +201,8 @@ func (s *Sandbox) newVeth(c *Namespace, v Veth) (index int, err error) {
 		}
 		l, err := linkByName(HostEnd(v.ID))
 		if err == nil {
-			if index = l.Attrs().ParentIndex; index <= 0 {
+			index = l.Attrs().ParentIndex
+			if index <= 0 {
 				err = errors.New("the kernel did not report the index of its peer")
 			} else {
 				err = netlink.LinkSetAlias(l, v.mark()+v.ID)
@@ -226,7 +227,8 @@ func (c *Connected) note(format string, args ...any) {
 func (s *Sandbox) Has(id string) (is bool, err error) {
 	err = s.Do(func() error {
 		_, err := linkByName(HostEnd(id))
-		if is = err == nil; errors.Is(err, errNoDevice) {
+		is = err == nil
+		if errors.Is(err, errNoDevice) {
 			return nil
 		}
 		return err

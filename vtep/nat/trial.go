@@ -63,7 +63,8 @@ func (t *Trial) through(p *Packet, chains ...string) (f Fate) {
 		if name == "masquerade_egress" && r.SNAT == nil {
 			continue // an earlier chain has the rule that decides
 		}
-		if f = (Fate{Dropped: r.Dropped, Rule: r.Rule.Comment, Own: r.SNAT != nil}); len(r.Targets) > 0 {
+		f = (Fate{Dropped: r.Dropped, Rule: r.Rule.Comment, Own: r.SNAT != nil})
+		if len(r.Targets) > 0 {
 			f.To = r.Targets[0]
 		}
 		for _, reason := range reasons {

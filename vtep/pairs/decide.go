@@ -181,7 +181,8 @@ func sweep[K comparable](p *Forwarder, all map[K]*entry, look func(*entry) bool,
 				continue
 			}
 			old := e.decision
-			if e.decision = r; put(k, e) == nil {
+			e.decision = r
+			if put(k, e) == nil {
 				continue
 			}
 			e.decision = old
@@ -195,7 +196,8 @@ func sweep[K comparable](p *Forwarder, all map[K]*entry, look func(*entry) bool,
 		delete(all, k)
 		e.network.pairs.Add(-1)
 		for _, mac := range []addr.MAC{e.stations.Src, e.stations.Dst} {
-			if p.macs[mac]--; p.macs[mac] == 0 {
+			p.macs[mac]--
+			if p.macs[mac] == 0 {
 				delete(p.macs, mac)
 			}
 		}

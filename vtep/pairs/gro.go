@@ -66,7 +66,8 @@ func (g *gro) redirect(t *fastpath.Table, underlays []int) (err error) {
 }
 
 func (g *gro) open(t *fastpath.Table) (err error) {
-	if g.device, err = link.OpenGRODevice(t.Cores()); err != nil {
+	g.device, err = link.OpenGRODevice(t.Cores())
+	if err != nil {
 		return err
 	}
 	add := func(h *fastpath.Hook, err error) error {

@@ -66,7 +66,8 @@ func (p *Forwarder) hook(n *Network, tapID uint32) (target fastpath.Target, insi
 		return failed
 	}
 	if n.Sandbox == nil {
-		if target.Device, err = indexOf(n.Device); err == nil {
+		target.Device, err = indexOf(n.Device)
+		if err == nil {
 			err = add(p.table.AttachTAP(tapID, target.Device, 0))
 		}
 		return target, 0, err

@@ -67,11 +67,13 @@ func (p *Forwarder) openPort(at portOf) {
 	opened := &port{}
 	err := at.n.Sandbox.Do(func() (err error) {
 		if at.n.ports == nil {
-			if at.n.ports, err = p.table.LoadPorts(tapID, relay); err != nil {
+			at.n.ports, err = p.table.LoadPorts(tapID, relay)
+			if err != nil {
 				return err
 			}
 		}
-		if opened.index, err = indexOf(link.HostEnd(id)); err != nil {
+		opened.index, err = indexOf(link.HostEnd(id))
+		if err != nil {
 			return err
 		}
 		opened.hook, err = at.n.ports.Attach(opened.index)

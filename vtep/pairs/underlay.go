@@ -34,7 +34,8 @@ func (p *Forwarder) SetRoutes(locals []netip.Addr, routes []*fastpath.Way) map[i
 	results := map[int]error{}
 	for index := range want {
 		h, err := p.table.AttachUnderlay(index)
-		if results[index] = err; err == nil {
+		results[index] = err
+		if err == nil {
 			p.underlayHooks[index] = h
 		}
 	}

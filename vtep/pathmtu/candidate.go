@@ -53,10 +53,12 @@ func (c *candidate) setRoute(now time.Time, r Route, err error) {
 	c.askRoute, c.routeChanged, c.asked = false, false, now
 	c.peer.next = time.Time{}
 	was, had := c.route, c.routeErr == nil
-	if c.routeErr = err; err != nil {
+	c.routeErr = err
+	if err != nil {
 		return
 	}
-	if c.route = r; r.Local != was.Local || r.Device != was.Device {
+	c.route = r
+	if r.Local != was.Local || r.Device != was.Device {
 		c.zero = zeroChecksum{}
 	}
 	if r.Local != was.Local { // another local address has other source ports

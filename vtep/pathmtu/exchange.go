@@ -234,7 +234,8 @@ func (e *engine) pollTest(now time.Time) time.Time {
 		close(w)
 	}
 	next := e.test.next
-	if e.test = nil; len(next) > 0 {
+	e.test = nil
+	if len(next) > 0 {
 		e.startTest(now, next)
 		return now.Add(testPoll)
 	}

@@ -131,8 +131,10 @@ func (e *engine) sweeps(c *candidate) bool {
 // outage, not loss.
 func (m *meter) valid() (answers []uint32, silent int) {
 	for _, s := range m.sweeps {
-		if silent++; s.answered != 0 {
-			if silent = 0; !s.scouting {
+		silent++
+		if s.answered != 0 {
+			silent = 0
+			if !s.scouting {
 				answers = append(answers, s.answered)
 			}
 		}

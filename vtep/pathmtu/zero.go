@@ -44,7 +44,8 @@ func (e *engine) pollZero(now time.Time, c *candidate) time.Time {
 	if z.unanswered >= maxProbes {
 		z.passes = false
 	}
-	if z.unanswered++; z.unanswered == zeroWarn {
+	z.unanswered++
+	if z.unanswered == zeroWarn {
 		e.log.Warn("the path to a peer drops UDP without a checksum; forwarding to it in userspace", "peer", c.peer.address, "address", c.remote)
 	}
 	z.sent = now

@@ -126,7 +126,8 @@ func (s *Set) busyPoll(busy time.Duration) (n int, errno unix.Errno) {
 		return 0, 0
 	}
 	for start := time.Now(); s.quick; s.quick = time.Since(start) < busy {
-		if n, errno = s.epollWait(0); n != 0 || errno != 0 {
+		n, errno = s.epollWait(0)
+		if n != 0 || errno != 0 {
 			return n, errno
 		}
 		_, _, _ = unix.RawSyscall(unix.SYS_SCHED_YIELD, 0, 0, 0) // it cannot fail

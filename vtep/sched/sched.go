@@ -39,7 +39,8 @@ func tryPriority() (configured bool, err error) {
 	if err != nil {
 		return false, fmt.Errorf("reading a thread's scheduling attributes: %w", err)
 	}
-	if err = PreferThread(); err == nil {
+	err = PreferThread()
+	if err == nil {
 		err = SetPatient(false)
 	}
 	return before.Nice != 0, errors.Join(err, unix.Setpriority(unix.PRIO_PROCESS, unix.Gettid(), int(before.Nice)))

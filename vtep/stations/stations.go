@@ -117,7 +117,8 @@ func (s *Table) Swap(n *forward.Network, mac addr.MAC, vtep fdb.VTEPID, ips []ne
 func Canonical(ips []netip.Addr) []netip.Addr {
 	out := make([]netip.Addr, 0, len(ips))
 	for _, ip := range ips {
-		if ip = ip.Unmap().WithZone(""); ip.IsValid() && !slices.Contains(out, ip) {
+		ip = ip.Unmap().WithZone("")
+		if ip.IsValid() && !slices.Contains(out, ip) {
 			out = append(out, ip)
 		}
 	}

@@ -9,7 +9,8 @@ import (
 
 // SendFrom is Send from the source with this index, modulo the number of sources.
 func (e *Endpoint) SendFrom(source int, a netip.Addr, payload []byte) error {
-	if source %= len(e.sources) + len(e.sealed); source < len(e.sources) {
+	source %= len(e.sources) + len(e.sealed)
+	if source < len(e.sources) {
 		return e.sendFrom(e.sources[source], a, payload)
 	}
 	return e.sendFrom(e.sealed[source-len(e.sources)], a, payload)

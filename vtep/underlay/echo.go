@@ -20,7 +20,8 @@ func (r *echoRetry) again(e *Endpoint, fd int, errno unix.Errno) bool {
 	if !mayBeEcho(errno) || r.attempts == maxEchoes {
 		return false
 	}
-	if r.attempts++; r.attempts == 1 {
+	r.attempts++
+	if r.attempts == 1 {
 		r.seen = e.icmpErrors.Load()
 	}
 	e.drainErrors(fd)

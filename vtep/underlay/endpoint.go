@@ -159,7 +159,8 @@ func (e *Endpoint) open(c Config) error {
 	if c.Local.Is6() && c.Sources > 0 {
 		// It needs a socket of its own, because the kernel segments only with checksums.
 		var err error
-		if e.zero, err = e.socket(c); err != nil {
+		e.zero, err = e.socket(c)
+		if err != nil {
 			return err
 		}
 		if err := errors.Join(e.sending(e.zero, c), bindAnywhere(e.zero, c), unix.SetsockoptInt(e.zero, unix.IPPROTO_UDP, unix.UDP_NO_CHECK6_TX, 1)); err != nil {
@@ -189,7 +190,8 @@ func (e *Endpoint) bindAll(c Config) error {
 		err = errors.Join(bind(fd, c.Local, port), unix.Close(fd))
 	}
 	for i := len(e.owned); i < n && err == nil; i++ {
-		switch fd, err = e.socket(c); {
+		fd, err = e.socket(c)
+		switch {
 		case err != nil:
 		case i >= c.Receivers || c.Steer != nil:
 			err = bindAnywhere(fd, c)

@@ -174,7 +174,8 @@ func (s *Sender) inject(snd *forward.Send, d *Destination, datagram []byte, to R
 	}
 	o := forward.NotDropped
 	if errno != 0 {
-		if o = outcome(errno); o == forward.SendFailed {
+		o = outcome(errno)
+		if o == forward.SendFailed {
 			d.Endpoint.logFailure(errno)
 		}
 	}

@@ -174,7 +174,8 @@ func (a *Agent) Update(u controlplane.Update) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.observe(u)
-	if a.reconcile(); a.Health.Text(pruneCheck, "") == "" { // Resync retries a failure
+	a.reconcile()
+	if a.Health.Text(pruneCheck, "") == "" { // Resync retries a failure
 		a.prune()
 	}
 }

@@ -113,7 +113,8 @@ func planRemote(spec *vtep.NetworkSpec, v *view, n *network) {
 		}
 		return remote
 	}
-	if spec.Partial = n.before != nil; !spec.Partial {
+	spec.Partial = n.before != nil
+	if !spec.Partial {
 		for _, e := range n.endpoints {
 			add(e)
 		}

@@ -85,7 +85,8 @@ func (p *Policies) plan(n *network, endpoints map[string]*statev1.Endpoint, reco
 	w := in.World()
 	p.hold(w, records)
 	now := &policed{world: w, traits: in.Traits(w)}
-	if p.networks[n.Id] = now; len(now.traits) > 0 || len(old.traits) > 0 {
+	p.networks[n.Id] = now
+	if len(now.traits) > 0 || len(old.traits) > 0 {
 		p.due.Notify()
 	}
 	return policy.Compile(w), policy.Released(old.world, w)
@@ -149,7 +150,8 @@ func (p *Policies) share(ctx context.Context) {
 			return min(retry.Fail(time.Now()), retryEvery)
 		}
 		err := p.shareDue(ctx)
-		if p.a.Health.Set(traitsCheck, "", err); err != nil {
+		p.a.Health.Set(traitsCheck, "", err)
+		if err != nil {
 			return retry.Fail(time.Now())
 		}
 		retry.Reset()
@@ -167,7 +169,8 @@ func (p *Policies) shareDue(ctx context.Context) (failed error) {
 	for id, traits := range due {
 		soon, cancel := context.WithTimeout(ctx, requestTime)
 		_, err := p.a.cp.Propose(soon, &statev1.Command{Kind: &statev1.Command_UpdateEndpoint{UpdateEndpoint: &statev1.UpdateEndpoint{Id: id, Traits: traits}}})
-		if cancel(); err != nil && ctx.Err() == nil && !convert.Refused(err, statev1.Error_KIND_NOT_FOUND, "") {
+		cancel()
+		if err != nil && ctx.Err() == nil && !convert.Refused(err, statev1.Error_KIND_NOT_FOUND, "") {
 			failed = fmt.Errorf("the cluster does not have the labels of this host's containers: %s", convert.ErrorText(convert.APIError(err)))
 			if !convert.Refused(err, statev1.Error_KIND_INVALID, "") { // the others would fail too
 				break

@@ -56,7 +56,8 @@ func (a *Agent) observeRecords() {
 			for id, n := range v.networks {
 				if n.GetVni() == r.VNI {
 					r = cmp.Or(a.Table.Update(r.ID, endpoint.NoEvent, func(r *endpoint.Record) {
-						if r.Network = id; strings.HasPrefix(r.Interface, convert.RoutedDevice) {
+						r.Network = id
+						if strings.HasPrefix(r.Interface, convert.RoutedDevice) {
 							r.CNIConfig = cniconf.File(cniconf.Dir, n.Name) // without one, the host would lose its source check
 						}
 					}), r)
@@ -161,7 +162,8 @@ func (a *Agent) apply(check ...string) (got results, changed bool) {
 	got = results{}
 	for i, res := range a.vtep.Apply(specs...) {
 		n := v.networks[ids[i]]
-		if n.before = nil; res.Err == nil {
+		n.before = nil
+		if res.Err == nil {
 			n.before = map[string]*statev1.Endpoint{}
 		}
 		if n.options.ipv6 {
@@ -243,7 +245,8 @@ func asRequested(x vtep.Attached, r *endpoint.Record) vtep.Attached {
 // removeNetwork removes a network from the VTEP, because it is gone or this host has no containers on it.
 func (a *Agent) removeNetwork(id string, n *network) {
 	a.Policies.forget(id)
-	if n.before = nil; n.applied != "" {
+	n.before = nil
+	if n.applied != "" {
 		a.DNS.Stop(id)
 		if err := a.vtep.RemoveNetwork(n.applied); err != nil && !errors.Is(err, vtep.ErrNoNetwork) {
 			a.report(id, n, err)

@@ -159,7 +159,8 @@ func (g *Registrar) RegisterLost(ctx context.Context) {
 		if r.Action() != endpoint.Register {
 			continue
 		}
-		if r = g.table.Locate(r.ID); r == nil || r.Action() != endpoint.Register {
+		r = g.table.Locate(r.ID)
+		if r == nil || r.Action() != endpoint.Register {
 			continue
 		}
 		if err := g.register(ctx, r); err != nil {

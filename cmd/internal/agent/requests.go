@@ -39,7 +39,8 @@ func (a *Agent) Attach(ctx context.Context, e *statev1.Endpoint, d endpoint.Data
 	}
 	d.ID, d.Network, d.VNI, d.LeasedAt, d.Boot = e.Id, e.Network, n.Vni, time.Now(), a.Table.Host.Boot
 	r := &endpoint.Record{Data: d, State: endpoint.State{Registration: endpoint.Leased, Link: endpoint.Wanted}}
-	if r.Adopt(e); d.Handover {
+	r.Adopt(e)
+	if d.Handover {
 		r.Link = endpoint.Offered
 	}
 	if d.Provisional {

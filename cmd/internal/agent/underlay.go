@@ -46,7 +46,8 @@ func (a *Agent) open(retry bool) {
 func (a *Agent) close() {
 	a.Health.Set(openCheck, "", nil)
 	a.DNS.RemoveFiles()
-	if a.moved = nil; a.vtep == nil {
+	a.moved = nil
+	if a.vtep == nil {
 		return
 	}
 	for _, r := range a.Table.All() {
@@ -69,7 +70,8 @@ func (a *Agent) close() {
 func (a *Agent) Move(to []netip.Addr) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.moved = to; to == nil { // the host may be back at these before the managers heard of any others
+	a.moved = to
+	if to == nil { // the host may be back at these before the managers heard of any others
 		if self := a.view.nodes[a.view.self]; self != nil && a.vtep != nil {
 			to = state.Addresses(self)
 		}

@@ -165,7 +165,8 @@ func (v *view) markAll() {
 
 func (v *view) setNode(id string, node *statev1.Node) {
 	old := v.nodes[id]
-	if delete(v.nodes, id); node != nil {
+	delete(v.nodes, id)
+	if node != nil {
 		v.nodes[id] = node
 	}
 	v.dirtyNodes[id] = true
@@ -215,7 +216,8 @@ func (v *view) setEndpoint(id string, e *statev1.Endpoint) (old *statev1.Endpoin
 	if old != nil {
 		delete(v.of, id)
 		delete(n.endpoints, id)
-		if delete(n.on[old.Node], id); len(n.on[old.Node]) == 0 {
+		delete(n.on[old.Node], id)
+		if len(n.on[old.Node]) == 0 {
 			delete(n.on, old.Node)
 		}
 	}

@@ -40,7 +40,8 @@ func (e *enforcer) AdmitPod(ctx context.Context, req *overlaydv1.AdmitPodRequest
 		current := e.listPolicies(ctx, namespace)
 		round, cancel := context.WithTimeout(ctx, time.Second) // a listed policy may be deleted meanwhile
 		loop.Until(round, 25*time.Millisecond, func() bool { claimed, err = e.admit(ctx, req, current); return err == nil })
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			err = forgetFlows(claimed)
 		}
 		switch {

@@ -152,7 +152,8 @@ func repeat(ctx context.Context, every time.Duration, step func(context.Context)
 		defer cancel()
 		begin, tookBefore := time.Now(), took
 		err := step(limited)
-		if took = time.Since(begin); ctx.Err() == nil {
+		took = time.Since(begin)
+		if ctx.Err() == nil {
 			report(err)
 		}
 		if err == nil {

@@ -106,7 +106,8 @@ func newWatched(c *rest.RESTClient, resource, namespace string, selector fields.
 			},
 			WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
 				events, err := plain.WatchWithContext(ctx, o)
-				if failed(ctx, err); err == nil {
+				failed(ctx, err)
+				if err == nil {
 					p.set("watch "+resource, nil)
 				}
 				return events, err

@@ -31,7 +31,8 @@ func installPlugins(from, to string) error {
 			err = copyProgram(filepath.Join(from, p.Name()), filepath.Join(to, own))
 		}
 		if err == nil {
-			if err = os.Symlink(own, filepath.Join(to, p.Name())); errors.Is(err, fs.ErrExist) {
+			err = os.Symlink(own, filepath.Join(to, p.Name()))
+			if errors.Is(err, fs.ErrExist) {
 				err = nil
 			}
 		}

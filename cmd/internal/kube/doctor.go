@@ -25,7 +25,8 @@ type doctor struct {
 func (d *doctor) reconcile(ctx context.Context) error {
 	var res *overlaydv1.DiagnoseResponse
 	if view, err := d.daemon.GetLocalView(ctx, &overlaydv1.GetLocalViewRequest{}); err == nil && view.Raft != nil && (leads(view) || view.Raft.Leader == "") {
-		if res, err = d.daemon.Diagnose(ctx, &overlaydv1.DiagnoseRequest{Cluster: true}); err != nil {
+		res, err = d.daemon.Diagnose(ctx, &overlaydv1.DiagnoseRequest{Cluster: true})
+		if err != nil {
 			return daemonProblem("run doctor", err)
 		}
 	}
@@ -38,7 +39,8 @@ func (d *doctor) reconcile(ctx context.Context) error {
 		}
 		for _, name := range append([]string{f.Node}, f.OtherNodes...) {
 			if key := [2]string{reason, name}; nodes[name] != nil && !strings.HasPrefix(f.Check, ownCheck) {
-				if seen[key] = true; d.seen[key] { // a finding of one run may be a pod that is being replaced
+				seen[key] = true
+				if d.seen[key] { // a finding of one run may be a pod that is being replaced
 					text := api.FindingLine(&overlaydv1.Finding{Problem: f.Problem, Effect: f.Effect})
 					if name != f.Node {
 						text = "as on " + f.Node + ": " + text

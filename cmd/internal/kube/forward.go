@@ -33,7 +33,8 @@ func (f *podForwarding) reconcile(ctx context.Context, subnets []netip.Prefix, l
 	if len(res.Changed) > 0 {
 		log.Info("updated the chain OVERLAYD-FORWARD of iptables", "tables", strings.Join(res.Changed, ","))
 	}
-	if f.checked, f.err = time.Now(), nil; err != nil {
+	f.checked, f.err = time.Now(), nil
+	if err != nil {
 		f.err = &problem{"ForwardDrops", "the policy of the chain FORWARD may drop the packets of pods, and the agent cannot add a rule: " + err.Error(),
 			fmt.Sprintf("install iptables on the node, or accept packets from and to %v there", subnets)}
 	}

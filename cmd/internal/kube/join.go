@@ -63,7 +63,8 @@ func (j *joiner) reconcile(ctx context.Context, self *corev1.Node) error {
 	if j.isIn(r) && !r.majorityLost(j.kube.cachedNodes(), time.Now()) {
 		return j.advertise(ctx, self)
 	}
-	if r, err = j.kube.currentRecord(ctx); err != nil {
+	r, err = j.kube.currentRecord(ctx)
+	if err != nil {
 		return err
 	}
 	if r.secret.ResourceVersion != j.version {
@@ -189,7 +190,8 @@ func (j *joiner) follow(ctx context.Context, self *corev1.Node, r *record) error
 	if err := j.leave(ctx); err != nil {
 		return err
 	}
-	if _, err = j.daemon.Join(ctx, &overlaydv1.JoinRequest{Token: r.Token, Remotes: r.Remotes, Name: memberName(self.Name), Advertise: addresses(self)}); err != nil {
+	_, err = j.daemon.Join(ctx, &overlaydv1.JoinRequest{Token: r.Token, Remotes: r.Remotes, Name: memberName(self.Name), Advertise: addresses(self)})
+	if err != nil {
 		return daemonProblem("join the cluster", err)
 	}
 	j.log.Info("joined the cluster", "cluster", r.Cluster)
@@ -215,7 +217,8 @@ func (j *joiner) lost(ctx context.Context, r *record) (bool, error) {
 // claim makes this node the founder of a new cluster, unless another agent is faster.
 func (j *joiner) claim(ctx context.Context, self *corev1.Node, r *record, s settings) (err error) {
 	if s.Subnets == "" {
-		if s.Subnets, err = defaultSubnets(ctx, j.kube, self); err != nil {
+		s.Subnets, err = defaultSubnets(ctx, j.kube, self)
+		if err != nil {
 			return err
 		}
 	}
@@ -291,7 +294,8 @@ func (j *joiner) leave(ctx context.Context) error {
 	j.log.Info("leaving a former cluster", "cluster", j.status.ClusterId)
 	ctx, cancel := context.WithTimeout(ctx, leaveTime)
 	defer cancel()
-	if _, err = j.daemon.Leave(ctx, &overlaydv1.LeaveRequest{DestroyCluster: true}); ctx.Err() != nil {
+	_, err = j.daemon.Leave(ctx, &overlaydv1.LeaveRequest{DestroyCluster: true})
+	if ctx.Err() != nil {
 		return errWaiting // the daemon leaves without consent
 	}
 	return daemonProblem("leave the former cluster", err)

@@ -81,7 +81,8 @@ func (l *leader) publish(ctx context.Context, old *record, members []membership.
 		if m.Manager {
 			r.Managers = append(r.Managers, m.ID)
 		}
-		if r.Shared = r.Shared || m.Foreign; slices.Contains(admitted, m.ID) {
+		r.Shared = r.Shared || m.Foreign
+		if slices.Contains(admitted, m.ID) {
 			r.Members = append(r.Members, m.ID)
 		}
 	}
@@ -95,7 +96,8 @@ func (l *leader) publish(ctx context.Context, old *record, members []membership.
 
 func (l *leader) createNetwork(ctx context.Context, s settings) (_ settings, err error) {
 	if s.Subnets == "" {
-		if s.Subnets, err = defaultSubnets(ctx, l.kube, cmp.Or(l.kube.self(), new(corev1.Node))); err != nil {
+		s.Subnets, err = defaultSubnets(ctx, l.kube, cmp.Or(l.kube.self(), new(corev1.Node)))
+		if err != nil {
 			return s, err
 		}
 	}

@@ -88,7 +88,8 @@ func (p *podNetwork) reconcile(ctx context.Context, self *corev1.Node) error {
 			return err
 		}
 		lacking := probeShaping()
-		if p.prepared, p.shapes = true, lacking == nil; !p.shapes {
+		p.prepared, p.shapes = true, lacking == nil
+		if !p.shapes {
 			p.log.Warn("bandwidth annotations have no effect on this node: install the kernel module, and restart this pod", "error", lacking)
 		}
 	}
@@ -173,7 +174,8 @@ func (p *podNetwork) configure(ctx context.Context) ([]string, error) {
 	p.host.Configure(list, versions)
 	list.SetBandwidth(p.shapes)
 	ptp := list.PTP()
-	if ptp["mtu"] = p.host.Host.Mtu; fresh {
+	ptp["mtu"] = p.host.Host.Mtu
+	if fresh {
 		delete(ptp, "dns")
 		ptp["ipam"].(map[string]any)["dataDir"] = leaseDir
 	}
@@ -191,7 +193,8 @@ func (p *podNetwork) setGate(gate cniconf.PolicyGate) error {
 	p.writing.Lock()
 	defer p.writing.Unlock()
 	changed := p.gate == nil || *p.gate != gate
-	if p.gate = &gate; !changed || !p.configured {
+	p.gate = &gate
+	if !changed || !p.configured {
 		return nil
 	}
 	list, err := cniconf.Read(conflist())

@@ -116,7 +116,8 @@ func (c *client) patch(ctx context.Context, n *corev1.Node, change object) error
 func annotations(member, settings string, mode policyMode, r *record) map[string]string {
 	want := map[string]string{memberAnnotation: member, settingsAnnotation: settings, policyAnnotation: string(mode)}
 	if r != nil && len(r.Members) > 0 {
-		if want[membersAnnotation] = ""; slices.Contains(r.Managers, member) {
+		want[membersAnnotation] = ""
+		if slices.Contains(r.Managers, member) {
 			want[membersAnnotation] = strings.Join(r.Members, " ")
 		}
 	}
@@ -128,7 +129,8 @@ func (c *client) annotate(ctx context.Context, n *corev1.Node, want map[string]s
 	change, differs := object{}, false
 	for key, value := range want {
 		differs = differs || n.Annotations[key] != value
-		if change[key] = value; value == "" {
+		change[key] = value
+		if value == "" {
 			change[key] = nil
 		}
 	}

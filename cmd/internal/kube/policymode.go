@@ -49,7 +49,8 @@ func choosePolicyMode(variable policyMode, node string, nodes []*corev1.Node, fr
 	found := map[policyMode]bool{}
 	for _, n := range nodes {
 		mode := policyMode(n.Annotations[policyAnnotation])
-		if found[mode] = true; n.Name == node && slices.Contains(policyModes, mode) {
+		found[mode] = true
+		if n.Name == node && slices.Contains(policyModes, mode) {
 			return mode
 		}
 	}

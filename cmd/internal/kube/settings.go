@@ -39,10 +39,12 @@ func readVariables(getenv func(string) string) (v variables, err error) {
 		}
 		v.encrypt = &on
 	}
-	if v.policy = policyMode(strings.ToLower(strings.TrimSpace(getenv(policyVariable)))); v.policy != "" && !slices.Contains(policyModes, v.policy) {
+	v.policy = policyMode(strings.ToLower(strings.TrimSpace(getenv(policyVariable))))
+	if v.policy != "" && !slices.Contains(policyModes, v.policy) {
 		return v, fmt.Errorf("%s is %.40q: set it to enforce, audit or off in the DaemonSet", policyVariable, getenv(policyVariable))
 	}
-	if v.subnets, err = parseSubnets(getenv(subnets)); err != nil {
+	v.subnets, err = parseSubnets(getenv(subnets))
+	if err != nil {
 		return v, fmt.Errorf("%s: %w: set it in the DaemonSet as in 10.244.0.0/16,fd00:244::/56", subnets, err)
 	}
 	v.interfaces, err = parseInterfaces(getenv(interfaceVariable))

@@ -62,7 +62,8 @@ func (s *source) List(ctx context.Context, members []membership.Member, fresh bo
 	}
 	nodes := s.kube.cachedNodes()
 	if fresh {
-		if nodes, err = s.kube.currentNodes(ctx); err != nil {
+		nodes, err = s.kube.currentNodes(ctx)
+		if err != nil {
 			return list, err
 		}
 	}

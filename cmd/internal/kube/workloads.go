@@ -37,7 +37,8 @@ func (w *workloads) ListWorkloads(ctx context.Context, req *overlaydv1.ListWorkl
 		if begin := time.Now(); begin.After(w.expires) {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stepTime) // the next caller gets what took too long for this one
 			defer cancel()
-			if w.all, err = w.list(ctx, ""); err == nil {
+			w.all, err = w.list(ctx, "")
+			if err == nil {
 				w.expires = time.Now().Add(max(reuseFor, reuseFactor*time.Since(begin)))
 			}
 		}

@@ -62,7 +62,8 @@ A ticket draws the same exams, but --key and learn grade refuse it.`,
 				return err
 			}
 			if ticket {
-				if class.Name = "NAME"; len(args) > 0 {
+				class.Name = "NAME"
+				if len(args) > 0 {
 					class = class.For(filepath.Base(args[0]))
 				}
 				_, err := fmt.Fprintln(cmd.OutOrStdout(), class.Command())

@@ -45,7 +45,8 @@ func startRecorders(ctx context.Context, l *testbed.Lab) error {
 		cmd := exec.Command(filepath.Join(scene.BinDir, recordName), name)
 		cmd.Dir, cmd.Stderr, cmd.SysProcAttr = "/", log, &syscall.SysProcAttr{Setsid: true}
 		err = cmd.Start()
-		if log.Close(); err != nil {
+		log.Close()
+		if err != nil {
 			return fmt.Errorf("start the recorder of %s: %w", name, err)
 		}
 	}

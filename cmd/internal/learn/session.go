@@ -75,7 +75,8 @@ func openSession(out io.Writer) (*session, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open the lesson: %w: leave it with `exit` and start it again", err)
 	}
-	if s.Scene.Lesson, s.record, err = loadLesson(s.Progress, s.state.Lesson); err != nil {
+	s.Scene.Lesson, s.record, err = loadLesson(s.Progress, s.state.Lesson)
+	if err != nil {
 		return nil, err
 	}
 	s.Step = min(s.Step, len(s.steps())) // a teacher may be editing the lesson

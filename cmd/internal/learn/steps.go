@@ -94,7 +94,8 @@ func check(ctx context.Context, s *session, attempt scene.Attempt, w *watcher) e
 	}
 	var results []scene.Result
 	failed, err := s.Check(ctx, s.Step, s.record.Attempt, func(r scene.Result) {
-		if results = append(results, r); !w.on {
+		results = append(results, r)
+		if !w.on {
 			showResult(s.out, r)
 		}
 	})
@@ -224,7 +225,8 @@ func answer(ctx context.Context, s *session, given string) error {
 	if err := s.saveRecord(); err != nil {
 		return err
 	}
-	if s.Scene.Lesson, _, err = loadLesson(s.Progress, s.state.Lesson); err != nil {
+	s.Scene.Lesson, _, err = loadLesson(s.Progress, s.state.Lesson)
+	if err != nil {
 		return err
 	}
 	s.out.Printf("Noted.\n")
@@ -281,7 +283,8 @@ func resetCommand() *cobra.Command {
 		}
 		_, err := updateProgress(s.Progress, func(p *progress) {
 			r := p.Lessons[s.Lesson]
-			if r.Step = min(r.Step, r.Steps-1); all {
+			r.Step = min(r.Step, r.Steps-1)
+			if all {
 				r.Step = 0
 			}
 			p.Lessons[s.Lesson] = r

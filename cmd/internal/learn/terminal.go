@@ -38,7 +38,8 @@ func play(id string, restart bool) error {
 			args = append(args, "--restart")
 		}
 		code, err := space.Run(userns.Command{Args: args})
-		switch previous, id = source.ID(), space.Close(); {
+		previous, id = source.ID(), space.Close()
+		switch {
 		case id != "":
 		case err != nil:
 			return err

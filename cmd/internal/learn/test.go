@@ -81,7 +81,8 @@ func runTrials(ctx context.Context, all []trial, jobs int, p *page.Page) error {
 			heading = t.Lesson
 			p.Printf("%s\n", p.Style(page.Bold, heading))
 		}
-		if p.Printf("%s", o.report); !o.passed {
+		p.Printf("%s", o.report)
+		if !o.passed {
 			failed++
 		}
 		return nil

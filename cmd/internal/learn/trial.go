@@ -128,11 +128,13 @@ func solveChecks(ctx context.Context, s *session, st *lesson.Step) (string, erro
 	if err != nil || failure == nil {
 		return "", cmp.Or(err, fmt.Errorf("the checks pass before the solution (%s): make the fault worse or the checks stricter", where))
 	}
-	if s.record.Attempt, err = attempt(ctx, s, st.Solution, scene.Student); err != nil {
+	s.record.Attempt, err = attempt(ctx, s, st.Solution, scene.Student)
+	if err != nil {
 		return "", err
 	}
 	for range checkTries {
-		if failure, err = firstFailure(ctx, s, s.record.Attempt); err != nil || failure == nil {
+		failure, err = firstFailure(ctx, s, s.record.Attempt)
+		if err != nil || failure == nil {
 			return "fails at first, and passes after the solution", err
 		}
 	}

@@ -129,7 +129,8 @@ func keepsQuorum(members []Member, s Step) bool {
 		case m.Voter && !m.Manager: // Raft has not applied the last demotion yet
 			return false
 		case m.Voter && m.ID != s.Member.ID:
-			if voters++; m.Down == 0 {
+			voters++
+			if m.Down == 0 {
 				up++
 			}
 		}

@@ -61,7 +61,8 @@ func (r *Reconciler) time() time.Time {
 // Reconcile makes one pass. raft is this manager's current view. The errors of Source and Daemon are wrapped.
 func (r *Reconciler) Reconcile(ctx context.Context, raft *overlaydv1.RaftView) (res Result, err error) {
 	// The members are read first. A member that is newer than the list would seem to have no node.
-	if res.Members, err = r.Members(ctx, raft); err != nil {
+	res.Members, err = r.Members(ctx, raft)
+	if err != nil {
 		return res, err
 	}
 	list, err := r.list(ctx, res.Members, false)
@@ -107,7 +108,8 @@ func (r *Reconciler) list(ctx context.Context, members []Member, fresh bool) (Li
 	unlisted, now := timers{}, r.time()
 	for i, h := range match(list, members) {
 		members[i].Foreign = h.foreign
-		if members[i].Unlisted = 0; !h.listed {
+		members[i].Unlisted = 0
+		if !h.listed {
 			members[i].Unlisted = unlisted.keep(r.unlisted, h.ID, now)
 		}
 	}

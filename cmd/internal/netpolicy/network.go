@@ -20,7 +20,8 @@ type Stored map[string]map[string]policy.Policy
 // prevents that, unless a manager is faulty.
 func (s Stored) Apply(d *statev1.Delta) {
 	p := cmp.Or(d.Policy, d.RemovedPolicy)
-	if delete(s[p.Network], p.Name); d.Policy == nil {
+	delete(s[p.Network], p.Name)
+	if d.Policy == nil {
 		if len(s[p.Network]) == 0 {
 			delete(s, p.Network)
 		}
@@ -93,7 +94,8 @@ func (n *Network) World() *policy.World {
 	w := &policy.World{Policies: slices.Clip(n.Policies), Subjects: make([]policy.Subject, 0, len(n.Endpoints))}
 	aliases := n.serviceAliases()
 	add := func(s policy.Subject, spec string) {
-		if s.Group = n.Name; spec != "" {
+		s.Group = n.Name
+		if spec != "" {
 			p, _ := policyfile.Load(n.Name, s.Name, spec) // as in Stored.Apply
 			p.Selector = policy.Selector{ID: s.ID}
 			w.Policies = append(w.Policies, p)
@@ -118,7 +120,8 @@ func (n *Network) World() *policy.World {
 			Aliases: slices.Concat(r.Aliases, r.Workload.Aliases, stored.GetAliases(), r.Identity.Names),
 		}
 		s := subjectOf(e, aliases)
-		if s.Local, s.Host, s.Labels = true, r.Routes(), r.Identity.Labels; n.Unknown(r) {
+		s.Local, s.Host, s.Labels = true, r.Routes(), r.Identity.Labels
+		if n.Unknown(r) {
 			s.Closed = closed
 		}
 		add(s, r.Identity.Policy)

@@ -156,7 +156,8 @@ func (a *adapter) setRemote(n *applied, s *vtep.NetworkSpec) error {
 	}
 	setPeers := func(peers []netip.Addr) (err error) {
 		if !slices.Equal(n.peers, peers) {
-			if err = a.SetPeers(s.Name, peers); err == nil {
+			err = a.SetPeers(s.Name, peers)
+			if err == nil {
 				n.peers = peers
 			}
 		}
@@ -220,7 +221,8 @@ func (a *adapter) attachAll(n *applied, s *vtep.NetworkSpec) []vtep.AttachmentRe
 		at.Gateways = slices.DeleteFunc(slices.Clone(at.Gateways), func(g netip.Addr) bool {
 			return slices.ContainsFunc(dead, func(p netip.Prefix) bool { return p.Addr() == g })
 		})
-		if out[i] = a.attach(n, s.Name, at, slices.Contains(s.Check, at.ID)); at.Router && out[i].Err != nil {
+		out[i] = a.attach(n, s.Name, at, slices.Contains(s.Check, at.ID))
+		if at.Router && out[i].Err != nil {
 			dead = at.Addresses
 		}
 	}
@@ -241,7 +243,8 @@ func (a *adapter) attach(n *applied, network string, at vtep.Attachment, check b
 	}
 	old.spec.Interface, old.spec.Name = at.Interface, at.Name
 	if !had || check || !reflect.DeepEqual(old.spec, at) || len(old.Published) != len(at.Published) {
-		if old.Attached, res.Err = a.Attach(network, at); res.Err != nil {
+		old.Attached, res.Err = a.Attach(network, at)
+		if res.Err != nil {
 			delete(n.attached, at.ID)
 			return res
 		}

@@ -58,7 +58,8 @@ func (p *Publisher) publish(ctx context.Context) {
 		return
 	}
 	s := &published.Snapshot{Driver: p.driver, Port: p.port, Plugin: p.engine.HasPlugin(ctx, SwarmDriver)}
-	if s.Engine, err = p.engine.Networks(ctx); err != nil {
+	s.Engine, err = p.engine.Networks(ctx)
+	if err != nil {
 		return
 	}
 	if c, ok := p.cluster.(interface{ EngineUp() }); ok {

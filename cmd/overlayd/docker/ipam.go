@@ -130,7 +130,8 @@ func poolID(network string, s netip.Prefix) string { return network + "/" + s.St
 // poolOf returns the network and the subnet that a pool stands for.
 func (p *Plugin) poolOf(id string) (network string, s netip.Prefix, err error) {
 	network, text, _ := strings.Cut(id, "/")
-	if s, err = netip.ParsePrefix(text); err != nil || network == "" {
+	s, err = netip.ParsePrefix(text)
+	if err != nil || network == "" {
 		return "", netip.Prefix{}, fmt.Errorf("there is no address pool %q: remove the Docker network and create it again", id)
 	}
 	// A network that Docker has created gets another ID when it is created again for a stopped container.
@@ -166,7 +167,8 @@ func (p *Plugin) requestAddress(ctx context.Context, in *addressRequest) (any, e
 	}
 	var want netip.Addr
 	if in.Address != "" {
-		if want, err = netip.ParseAddr(in.Address); err != nil {
+		want, err = netip.ParseAddr(in.Address)
+		if err != nil {
 			return nil, fmt.Errorf("%q is not an IP address", in.Address)
 		}
 	}

@@ -78,7 +78,8 @@ func (p *Plugin) createEndpoint(ctx context.Context, in *endpointRequest) (any, 
 	if in.Interface.MacAddress != "" {
 		mac = map[string]string{} // the engine rejects a reply that repeats a field it has set
 		if in.Interface.MacAddress != e.MAC {
-			if e, err = p.again(ctx, e, e.IPs, in.Interface.MacAddress); err != nil {
+			e, err = p.again(ctx, e, e.IPs, in.Interface.MacAddress)
+			if err != nil {
 				return nil, err
 			}
 		}

@@ -58,7 +58,8 @@ func Observe(h *Host) *peerv1.Report {
 		weight := map[bool]string{false: api.WeightRisk, true: api.WeightLoss}[f.Lost]
 		d.Problems = append(d.Problems, &overlaydv1.Finding{Weight: weight, Check: f.Check, Problem: f.Problem, Effect: f.Effect, Remedy: f.Remedy})
 	}
-	if d.Problems = append(d.Problems, h.Cluster...); h.Local == nil {
+	d.Problems = append(d.Problems, h.Cluster...)
+	if h.Local == nil {
 		s.Host = bridges(h.Net.Bridges)
 	}
 	return rules.Observe(&s)

@@ -90,7 +90,8 @@ func (f *Files) Set(resolvers map[string][]netip.Addr, search []string) {
 	for name := range f.have {
 		if want[name] == "" {
 			err := f.remove(name)
-			if f.health.Set(fileFailed, name, err, "netns", name); err == nil {
+			f.health.Set(fileFailed, name, err, "netns", name)
+			if err == nil {
 				delete(f.have, name)
 			}
 		}
@@ -98,7 +99,8 @@ func (f *Files) Set(resolvers map[string][]netip.Addr, search []string) {
 	for name, text := range want {
 		if old := f.have[name]; old.text != text || !old.retry.IsZero() && now.After(old.retry) {
 			next, err := written{text: text}, f.write(name, text)
-			if f.health.Set(fileFailed, name, err, "netns", name); err != nil {
+			f.health.Set(fileFailed, name, err, "netns", name)
+			if err != nil {
 				next.retry = now.Add(retryFiles)
 			}
 			f.have[name] = next
@@ -142,7 +144,8 @@ func (f *Files) write(name, text string) error {
 		return err
 	}
 	_, err = t.WriteString(text)
-	if err = errors.Join(err, t.Chmod(file), t.Close()); err == nil {
+	err = errors.Join(err, t.Chmod(file), t.Close())
+	if err == nil {
 		err = os.Rename(t.Name(), f.path(name))
 	}
 	if err != nil {
@@ -158,7 +161,8 @@ func overwrite(path, text string, size int) error {
 	if err != nil {
 		return err
 	}
-	if _, err = file.WriteString(text + strings.Repeat("\n", max(0, size-len(text)))); err == nil {
+	_, err = file.WriteString(text + strings.Repeat("\n", max(0, size-len(text))))
+	if err == nil {
 		err = file.Truncate(int64(len(text)))
 	}
 	return errors.Join(err, file.Close())

@@ -139,7 +139,8 @@ func (f *Forwarder) end(client netip.Addr) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.all--
-	if f.busy[client]--; f.busy[client] == 0 {
+	f.busy[client]--
+	if f.busy[client] == 0 {
 		delete(f.busy, client)
 	}
 }
@@ -226,13 +227,15 @@ func (f *Forwarder) askInTurn(ctx context.Context, servers []netip.Addr, q *dns.
 				return nil, ctx.Err()
 			}
 			delete(open, r.server)
-			switch f.note(servers[r.server], r.err); {
+			f.note(servers[r.server], r.err)
+			switch {
 			case r.err != nil:
 				err, outcomes[r.server] = r.err, upstream.Unanswered
 			case r.Rcode == dns.RcodeServerFailure, r.Rcode == dns.RcodeRefused, r.Rcode == dns.RcodeNotImplemented:
 				refusal, outcomes[r.server] = r.Msg, upstream.Failed // another resolver may still succeed
 			default:
-				if outcomes[r.server] = upstream.Answered; r.took >= tryTime/2 { // the earliest repetition in exchange
+				outcomes[r.server] = upstream.Answered
+				if r.took >= tryTime/2 { // the earliest repetition in exchange
 					outcomes[r.server] = upstream.Late
 				}
 				for i := range open {
@@ -272,7 +275,8 @@ func (f *Forwarder) note(server netip.Addr, err error) {
 		f.health.Set(resolverSilent, "", nil, "resolver", server)
 		return
 	}
-	if f.failed[server] = time.Now(); errors.Is(err, errOvertaken) {
+	f.failed[server] = time.Now()
+	if errors.Is(err, errOvertaken) {
 		return
 	}
 	maps.DeleteFunc(f.failed, func(s netip.Addr, _ time.Time) bool { return !slices.Contains(f.conf.servers, s) })

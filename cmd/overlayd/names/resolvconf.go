@@ -36,14 +36,16 @@ func parseResolvConf(data []byte) resolvConf {
 			if err != nil || len(out.servers) == maxResolvers {
 				continue
 			}
-			if a = a.Unmap(); !a.IsUnspecified() && !a.IsMulticast() && !slices.Contains(out.servers, a) {
+			a = a.Unmap()
+			if !a.IsUnspecified() && !a.IsMulticast() && !slices.Contains(out.servers, a) {
 				out.servers = append(out.servers, a)
 			}
 		case "domain", "search": // the last one counts
 			out.search = nil
 			length := 0
 			for _, d := range f[1:] {
-				if d = strings.TrimSuffix(d, "."); isDomain(d) && length+len(d) < maxSearch {
+				d = strings.TrimSuffix(d, ".")
+				if isDomain(d) && length+len(d) < maxSearch {
 					out.search, length = append(out.search, d), length+len(d)
 				}
 			}

@@ -90,7 +90,8 @@ func Serve(udp net.PacketConn, tcp net.Listener, d Directory, f *Forwarder) (*Se
 		ready := make(chan error, 1)
 		server.NotifyStartedFunc = func() { ready <- nil }
 		s.running.Go(func() {
-			if ready <- server.ActivateAndServe(); server.Listener != nil {
+			ready <- server.ActivateAndServe()
+			if server.Listener != nil {
 				s.tcpEnded.Notify()
 			}
 		})

@@ -192,7 +192,8 @@ func (d *Detector) Conflict(id string, a, b netip.Addr) {
 		var process [2]string
 		for i, at := range []netip.Addr{a, b} {
 			var err error
-			if process[i], err = d.processAt(context.Background(), id, netip.AddrPortFrom(at, uint16(n.ControlPort)).String()); err != nil || process[i] == "" {
+			process[i], err = d.processAt(context.Background(), id, netip.AddrPortFrom(at, uint16(n.ControlPort)).String())
+			if err != nil || process[i] == "" {
 				return
 			}
 		}

@@ -48,7 +48,8 @@ func (s *Server) lead(ctx context.Context) {
 			continue
 		}
 		// With a stale state, this leader might remove a recently added voter.
-		if caughtUp = caughtUp || s.barrier(ctx); caughtUp && s.duties(ctx) {
+		caughtUp = caughtUp || s.barrier(ctx)
+		if caughtUp && s.duties(ctx) {
 			again = time.After(dutyEvery)
 		} else {
 			again = time.After(dutyAgain)

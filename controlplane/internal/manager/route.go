@@ -142,7 +142,8 @@ func (s *Server) decide(ctx context.Context, c *statev1.Command) (*statev1.Resul
 	if err := state.Understood(c); err != nil {
 		return nil, connect.NewError(connect.CodeUnimplemented, err)
 	}
-	if c.Version = state.Needs(c); c.Version > s.Store.Rules() && s.Raft.IsLeader() {
+	c.Version = state.Needs(c)
+	if c.Version > s.Store.Rules() && s.Raft.IsLeader() {
 		if err := s.tryAtNewVersion(ctx, c); err != nil {
 			return nil, err
 		}

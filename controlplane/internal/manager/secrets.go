@@ -154,7 +154,8 @@ func (s *Server) rotateKeys(ctx context.Context) error {
 	if _, err := s.Propose(ctx, SetSecrets(change)); err != nil {
 		return err
 	}
-	if s.rotation.before = secrets.GossipKeys; len(next) == 1 {
+	s.rotation.before = secrets.GossipKeys
+	if len(next) == 1 {
 		s.follow(ctx) // notify the nodes, because no later step polls them
 	}
 	return nil

@@ -167,7 +167,8 @@ func (s *Server) spread(b *statev1.Batch) {
 	replayed := s.peers.Replica.Index() >= b.Index // Raft replays its log after a start
 	if err := s.m.Replica.Apply(b); err != nil {
 		// The replica is older than the log that Raft replays, or has another history.
-		if err = s.m.Replica.Reload(s.Store); err != nil {
+		err = s.m.Replica.Reload(s.Store)
+		if err != nil {
 			s.log.Error("cannot update the replica from Raft", "error", err)
 		}
 	}

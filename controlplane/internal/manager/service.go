@@ -126,7 +126,8 @@ func (m *Manager) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 	}
 	node.Role, node.PublicKey, node.Availability, node.Joined = role, key, statev1.Availability_AVAILABILITY_ACTIVE, nil
 	if old := s.Store.Node(node.Id); old != nil { // the node missed a CA rotation
-		if node.Availability = old.Availability; old.Role != role {
+		node.Availability = old.Availability
+		if old.Role != role {
 			return nil, peer.ToWire(peer.Refusef("node %s is a %s of this cluster: use the token for that role", old.Name, peer.RoleName(old.Role)))
 		}
 	} else if port := uint32(m.Peers.Self.VXLANPort); node.VxlanPort != port {

@@ -198,7 +198,8 @@ func (d *Directory) Seen(id string, a netip.Addr) {
 	if d.seen == nil {
 		d.seen = map[string]netip.Addr{}
 	}
-	if d.seen[id] = a; known {
+	d.seen[id] = a
+	if known {
 		delete(d.seen, id)
 	}
 }

@@ -59,7 +59,8 @@ func (r *reorder) clear() {
 func (r *reorder) want(index uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.wanted = max(r.wanted, index); !r.waiting {
+	r.wanted = max(r.wanted, index)
+	if !r.waiting {
 		r.wait(r.wanted)
 	}
 }

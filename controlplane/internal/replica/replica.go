@@ -68,7 +68,8 @@ func (r *Replica) Load() error {
 		return err
 	}
 	defer f.Close()
-	if _, err = r.Tables.Load(bufio.NewReader(f)); err != nil {
+	_, err = r.Tables.Load(bufio.NewReader(f))
+	if err != nil {
 		return fmt.Errorf("%s: %w", r.file, err)
 	}
 	return nil

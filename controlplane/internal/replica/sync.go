@@ -207,7 +207,8 @@ func (s *Syncer) candidates() []string {
 			out = append(out, netip.AddrPortFrom(a, self.ControlPort).String())
 		}
 	}
-	if out = peer.Sample(out); s.peers.Store() != nil {
+	out = peer.Sample(out)
+	if s.peers.Store() != nil {
 		return out // at the addresses below, this manager itself might answer
 	}
 	if !peer.IsManager(s.tables.Node(self.ID)) {

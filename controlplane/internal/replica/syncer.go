@@ -120,11 +120,13 @@ func (s *Syncer) Apply(b *statev1.Batch) error {
 		var deltas []*statev1.Delta
 		for applied {
 			deltas = append(deltas, b.Deltas...)
-			if b = s.early.next(s.tables.Index()); b == nil {
+			b = s.early.next(s.tables.Index())
+			if b == nil {
 				break
 			}
 			var bad error
-			if applied, bad = s.tables.Apply(b); bad != nil {
+			applied, bad = s.tables.Apply(b)
+			if bad != nil {
 				s.log.Warn("dropped a gossip message", "error", bad)
 			}
 		}

@@ -34,7 +34,8 @@ func (k record) String() string {
 
 func (k record) set(f family) nft.Set {
 	s := concatSet(f.name(k.String()), f.kind(), f.kind(), nftables.TypeInetProto, nftables.TypeInetService)
-	if s.Dynamic, s.HasTimeout, s.Timeout, s.Size = true, true, keepDenied, MaxDenials; k.audit {
+	s.Dynamic, s.HasTimeout, s.Timeout, s.Size = true, true, keepDenied, MaxDenials
+	if k.audit {
 		s.Timeout = keepAudited
 	}
 	return nft.Set{Set: s}
@@ -88,7 +89,8 @@ func Denials(t *nft.Table) (out []Denial, err error) {
 func packetOf(key []byte, n int) (p policy.Packet) {
 	p.Src, _ = netip.AddrFromSlice(key[:n])
 	p.Dst, _ = netip.AddrFromSlice(key[n : 2*n])
-	if p.Protocol = policy.Protocol(key[2*n]); p.Protocol.HasPorts() {
+	p.Protocol = policy.Protocol(key[2*n])
+	if p.Protocol.HasPorts() {
 		p.Port = binary.BigEndian.Uint16(key[2*n+4:])
 	}
 	return p

@@ -95,7 +95,8 @@ func etherType(t uint16) []expr.Any { return nft.Meta(expr.MetaKeyPROTOCOL, nft.
 
 // chain adds a chain, unless it exists.
 func (b *builder) chain(c nftables.Chain, inputs any, rules func(*nft.Rules)) (isNew bool) {
-	if isNew = !b.added[c.Name]; isNew {
+	isNew = !b.added[c.Name]
+	if isNew {
 		b.added[c.Name] = true
 		b.Chains = append(b.Chains, nft.Chain{Chain: c, Inputs: []any{inputs, b.families}, Rules: rules})
 	}

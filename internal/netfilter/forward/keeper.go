@@ -84,16 +84,19 @@ func (k *Keeper) reconcile(ctx context.Context, c *firewall.Chain, t Traffic, re
 		return err
 	}
 	s := snapshot{six: c.Table.Family == nftables.TableFamilyIPv6, parked: k.parked[tableName(c.Table)]}
-	if s.listing, err = program.list(ctx); err != nil {
+	s.listing, err = program.list(ctx)
+	if err != nil {
 		return err
 	}
 	root := hostRoot(k.Root)
 	if c.DropsByPolicy() && (t.containers() && s.has("DOCKER") || len(t.Pods) > 0) {
-		if s.configured = configured(root, s.six); k.noted(tableName(c.Table)) {
+		s.configured = configured(root, s.six)
+		if k.noted(tableName(c.Table)) {
 			s.configured = "the policy was DROP before Docker started"
 		}
 		if t.Egress || len(t.Routed)+len(t.Pods) > 0 {
-			if s.devices, err = readDevices(); err != nil {
+			s.devices, err = readDevices()
+			if err != nil {
 				return err
 			}
 		}
@@ -135,7 +138,8 @@ const notePrefix = "forward-policy-"
 // notePolicy records a policy of DROP that Docker cannot have set, because it creates its chains first. A firewall reload that
 // deletes Docker's chains leaves Docker's policy, which does not become the operator's by that.
 func (k *Keeper) notePolicy(table string, docker bool) error {
-	if k.dockers[table] = k.dockers[table] || docker; k.dockers[table] || k.Dir == "" || k.noted(table) {
+	k.dockers[table] = k.dockers[table] || docker
+	if k.dockers[table] || k.Dir == "" || k.noted(table) {
 		return nil
 	}
 	return os.WriteFile(filepath.Join(k.Dir, notePrefix+table), nil, 0o600)
@@ -152,7 +156,8 @@ func (k *Keeper) forgetPolicies(dropping []string) (err error) {
 		if slices.Contains(dropping, table) {
 			continue
 		}
-		if delete(k.dockers, table); k.noted(table) {
+		delete(k.dockers, table)
+		if k.noted(table) {
 			err = errors.Join(err, os.Remove(filepath.Join(k.Dir, notePrefix+table)))
 		}
 	}

@@ -46,7 +46,8 @@ func parseRule(spec string) rule {
 		r.words = slices.Delete(r.words, i-2, i+2)
 	}
 	i := slices.IndexFunc(r.words, func(w string) bool { return w == "-j" || w == "-g" })
-	if r.conditional = i != 0; i >= 0 && i+1 < len(r.words) {
+	r.conditional = i != 0
+	if i >= 0 && i+1 < len(r.words) {
 		r.target = r.words[i+1]
 	}
 	return r

@@ -126,7 +126,8 @@ func (h host) blocker(c *firewall.Chain, f flow) (_ firewall.Rule, blocked bool)
 		} else {
 			p.Out = uplink
 		}
-		if r = c.Follow(p); !r.Dropped {
+		r = c.Follow(p)
+		if !r.Dropped {
 			break
 		}
 	}

@@ -38,7 +38,8 @@ func (t Traffic) None() bool { return len(t.Mesh)+len(t.Pods) == 0 && !t.contain
 
 // family returns the traffic that may be of one family.
 func (t Traffic) family(six bool) Traffic {
-	if t.Pods = slices.DeleteFunc(slices.Clone(t.Pods), func(p netip.Prefix) bool { return p.Addr().Is6() != six }); six && !t.MeshIPv6 {
+	t.Pods = slices.DeleteFunc(slices.Clone(t.Pods), func(p netip.Prefix) bool { return p.Addr().Is6() != six })
+	if six && !t.MeshIPv6 {
 		t.Mesh = nil
 	}
 	return t

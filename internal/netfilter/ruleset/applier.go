@@ -81,7 +81,8 @@ func (a *Applier) SetRouted(vni uint32, n *Network) error {
 		a.writeRoutes(a.whole()) // the kernel silently deletes the routes of a device that goes down
 		return a.err(p)
 	}
-	if a.routed[vni] = n; n == nil {
+	a.routed[vni] = n
+	if n == nil {
 		delete(a.routed, vni)
 	}
 	return a.set(routedPart(vni), true)
@@ -242,13 +243,15 @@ func (a *Applier) writeRules(s *Spec) (active bool) {
 	include := func(p part) bool { return a.isKnown(p) && a.ruleErrors[p] == nil }
 	want, wrote := s.rules(include), a.wrote
 	changed, err := a.table.write(want, include)
-	if a.wrote = err == nil; err != nil {
+	a.wrote = err == nil
+	if err != nil {
 		for p := range a.known {
 			only := func(q part) bool { return q == p && include(p) }
 			rules := s.rules(only)
 			// A kernel without nftables has no rules to remove.
 			did, err := a.table.write(rules, only)
-			if changed = changed || did; err != nil && include(p) && (len(rules.Chains) > 0 || !nft.Unsupported(err)) {
+			changed = changed || did
+			if err != nil && include(p) && (len(rules.Chains) > 0 || !nft.Unsupported(err)) {
 				a.ruleErrors[p] = err
 			}
 		}
@@ -264,7 +267,8 @@ func (a *Applier) writeRules(s *Spec) (active bool) {
 	if a.ruleErrors[servicesPart] == nil {
 		a.flows.updateServices(s.Services, gap)
 	}
-	if active = len(want.Chains) > 0; !active { // stop watching
+	active = len(want.Chains) > 0
+	if !active { // stop watching
 		_, a.wrote = a.table.Close(), false // nothing is pending
 	}
 	return active

@@ -30,7 +30,8 @@ func (b *builder) bridged(networks []*Network, noTransit Families, sourcePorts m
 	var subnets []netip.Prefix
 	var publishing []string // chains
 	for _, n := range networks {
-		if subnets = append(subnets, n.Subnets...); len(n.Published) > 0 {
+		subnets = append(subnets, n.Subnets...)
+		if len(n.Published) > 0 {
 			publishing = append(publishing, n.name("ports"))
 		}
 	}

@@ -115,7 +115,8 @@ func (s *Spec) routes() (out routing) {
 func (o *routing) instead(r rule) {
 	r.protocol = lastingProtocol
 	main := r
-	if main.table, main.suppress = unix.RT_TABLE_MAIN, lookup.MaxDefaultBits; !slices.Contains(o.rules, r) {
+	main.table, main.suppress = unix.RT_TABLE_MAIN, lookup.MaxDefaultBits
+	if !slices.Contains(o.rules, r) {
 		o.rules = append(o.rules, main, r)
 	}
 }
@@ -210,7 +211,8 @@ func diffRouting(have, want routing, include func(part) bool) (c routingChange) 
 			next[g] = at + 1
 			continue
 		}
-		if next[g] = len(have.rules); at >= 0 {
+		next[g] = len(have.rules)
+		if at >= 0 {
 			c.misplacedRules = append(c.misplacedRules, r)
 		}
 		c.addRules = append(c.addRules, r)

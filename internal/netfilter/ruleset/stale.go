@@ -90,7 +90,8 @@ func newJudge(c changes, networks []Network, local prefixes) *judge {
 	}
 	for _, n := range networks {
 		for _, s := range n.Subnets {
-			if j.subnets.add(s); n.Routed == nil {
+			j.subnets.add(s)
+			if n.Routed == nil {
 				j.bridged.add(s)
 				j.egress.add(s)
 			}

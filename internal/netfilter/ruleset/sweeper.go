@@ -109,7 +109,8 @@ func (c *changes) noteServices(vni uint32, old, now *balance.Services) {
 		c.services[vni] = new(serviceChange)
 	}
 	change := c.services[vni]
-	if change.now = now; !slices.Contains(change.before, old) {
+	change.now = now
+	if !slices.Contains(change.before, old) {
 		change.before = append(change.before, old)
 	}
 }
@@ -161,7 +162,8 @@ func (s *sweeper) run() {
 	for {
 		s.mu.Lock()
 		c, networks := s.pending, s.networks
-		if s.running = !c.none(); !s.running {
+		s.running = !c.none()
+		if !s.running {
 			s.mu.Unlock()
 			return
 		}
@@ -180,7 +182,8 @@ func (s *sweeper) run() {
 		s.mu.Lock()
 		s.restUntil = time.Now().Add(min(restFactor*time.Since(begin), longestRest))
 		s.mu.Unlock()
-		if s.health.Set(cannotSweep, "", err); err == nil {
+		s.health.Set(cannotSweep, "", err)
+		if err == nil {
 			continue
 		}
 		s.mu.Lock()

@@ -67,7 +67,8 @@ func (t *Table) open() error {
 	if err != nil {
 		return err
 	}
-	if err = table.Watch(t.Changed); err == nil {
+	err = table.Watch(t.Changed)
+	if err == nil {
 		t.former, err = formerTables()
 	}
 	if err != nil {
@@ -94,7 +95,8 @@ func (t *Table) Interrupted() bool {
 	}
 	// A saved ruleset may have brought them back.
 	if former, err := formerTables(); err == nil && len(former) > len(t.former) {
-		if t.former = former; t.Changed != nil {
+		t.former = former
+		if t.Changed != nil {
 			t.Changed()
 		}
 	}

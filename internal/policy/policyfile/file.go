@@ -81,7 +81,8 @@ func Parse(data []byte) (*File, error) {
 			d.Mode = ""
 		}
 		p.Group, p.Name = f.Network, d.Name
-		if f.Policies = append(f.Policies, Stored{p, d.spec()}); len(f.Policies[i].Spec) > MaxSpec {
+		f.Policies = append(f.Policies, Stored{p, d.spec()})
+		if len(f.Policies[i].Spec) > MaxSpec {
 			return fail(at, fmt.Errorf("it has more than %d KiB: split it into several policies, which add up", MaxSpec>>10))
 		}
 	}

@@ -74,7 +74,8 @@ func RefuseDoubtful(spec string) (string, error) {
 // parseIngress reads a list of PEER[:PORT] with commas, or the word none.
 func parseIngress(text string) ([]ingress, error) {
 	rules := []ingress{}
-	if text = strings.TrimSpace(text); text == "" || strings.EqualFold(text, "none") {
+	text = strings.TrimSpace(text)
+	if text == "" || strings.EqualFold(text, "none") {
 		return rules, nil
 	}
 	for item := range strings.SplitSeq(text, ",") {
@@ -83,7 +84,8 @@ func parseIngress(text string) ([]ingress, error) {
 		_, err := parsePeers(item)
 		if i := strings.LastIndexByte(item, ':'); err != nil && i >= 0 {
 			r = ingress{Peers: []string{strings.TrimSpace(item[:i])}, Ports: []string{strings.TrimSpace(item[i+1:])}}
-			if _, err = parsePeers(r.Peers[0]); err == nil {
+			_, err = parsePeers(r.Peers[0])
+			if err == nil {
 				_, err = parsePort(r.Ports[0])
 			}
 		}

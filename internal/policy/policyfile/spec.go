@@ -47,13 +47,16 @@ func errorAt(key string, err error) *yamlfile.Error { return &yamlfile.Error{Key
 // policy returns an error whose Key is relative to d.
 func (d *definition) policy() (p policy.Policy, bad *yamlfile.Error) {
 	var err error
-	if p.Selector, err = ParseSelector(d.Select); err != nil {
+	p.Selector, err = ParseSelector(d.Select)
+	if err != nil {
 		return p, errorAt("select", err)
 	}
-	if p.Audit = d.Mode == Audit; !p.Audit && d.Mode != "" && d.Mode != Enforce {
+	p.Audit = d.Mode == Audit
+	if !p.Audit && d.Mode != "" && d.Mode != Enforce {
 		return p, errorAt("mode", yamlfile.Unknown("mode", d.Mode, []string{Enforce, Audit}))
 	}
-	if p.Isolates = [2]bool{policy.Ingress: d.Ingress != nil, policy.Egress: d.Egress != nil}; p.Isolates == [2]bool{} {
+	p.Isolates = [2]bool{policy.Ingress: d.Ingress != nil, policy.Egress: d.Egress != nil}
+	if p.Isolates == [2]bool{} {
 		return p, errorAt("ingress", errors.New("the policy has no effect: give ingress, egress or both; `ingress: []` allows nothing"))
 	}
 	for i, r := range d.Ingress {

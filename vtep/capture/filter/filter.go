@@ -26,7 +26,8 @@ func Parse(text string) (*Filter, error) {
 	if err != nil {
 		return nil, err
 	}
-	if f.vm, err = bpf.NewVM(code); err != nil {
+	f.vm, err = bpf.NewVM(code)
+	if err != nil {
 		return nil, fmt.Errorf("compiling the filter: %w", err)
 	}
 	return f, nil

@@ -109,7 +109,8 @@ func (p *parser) expression() (term, error) {
 }
 
 func (p *parser) unary() (term, error) {
-	if p.depth++; p.depth > maxDepth {
+	p.depth++
+	if p.depth > maxDepth {
 		return nil, fmt.Errorf("more than %d nested parentheses or negations: simplify the filter", maxDepth)
 	}
 	defer func() { p.depth-- }()
@@ -124,7 +125,8 @@ func (p *parser) unary() (term, error) {
 		}
 		return t, err
 	}
-	if p.terms++; p.terms > maxTerms {
+	p.terms++
+	if p.terms > maxTerms {
 		return nil, fmt.Errorf("more than %d terms: leave out some, or write net instead of many hosts", maxTerms)
 	}
 	return p.primitive()
@@ -212,7 +214,8 @@ func (q qualifiers) term(value string) (term, error) {
 	var p netip.Prefix
 	if q.kind == "net" && strings.Contains(value, "/") {
 		var err error
-		if p, err = netip.ParsePrefix(value); err != nil {
+		p, err = netip.ParsePrefix(value)
+		if err != nil {
 			return nil, errors.New("not a network prefix: write it like 10.42.0.0/24")
 		}
 		if p != p.Masked() {

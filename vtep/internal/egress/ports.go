@@ -149,7 +149,8 @@ func (ps *ports) unclaim(e *endpoint) {
 }
 
 func store[T any](m map[portKey][]T, key portKey, list []T) {
-	if m[key] = list; len(list) == 0 {
+	m[key] = list
+	if len(list) == 0 {
 		delete(m, key)
 	}
 }

@@ -45,7 +45,8 @@ func (t *table) leftovers() (_ []string, err error) {
 		return nil, nil
 	}
 	if !t.listed { // once, because there may be thousands of devices
-		if t.left, err = link.Routers(); len(t.left) > 0 {
+		t.left, err = link.Routers()
+		if len(t.left) > 0 {
 			if has, err := ruleset.HasBridged(); !has && err == nil {
 				t.left = nil
 			}

@@ -45,7 +45,8 @@ func (c *codel) signal(now int64, late bool, frames int, interval int64) bool {
 		c.count++
 	case !c.signaling && c.frames == burst && now-c.since >= interval:
 		added := c.count - c.initial
-		if c.count = 1; added > 1 && now-c.next < 16*interval { // resume at the rate that last controlled the queue
+		c.count = 1
+		if added > 1 && now-c.next < 16*interval { // resume at the rate that last controlled the queue
 			c.count = added
 		}
 		c.signaling, c.initial = true, c.count

@@ -63,7 +63,8 @@ func (s *Scheduler) PushFrame(l *Lane, f *frame.Frame, own *[]byte, now int64) {
 	p.Frame = frame.Frame{Buf: b, Offload: f.Offload}
 	var parsed frame.Parsed
 	hash := uint32(0)
-	if p.frames = 1; parsed.Parse(f.Bytes()) == frame.Sound {
+	p.frames = 1
+	if parsed.Parse(f.Bytes()) == frame.Sound {
 		hash = parsed.FlowHash(f.Bytes())
 		p.frames = gso.Segments(gso.Payload(&parsed), int(f.Offload.GSOSize))
 	}
@@ -75,7 +76,8 @@ func (s *Scheduler) PushFrame(l *Lane, f *frame.Frame, own *[]byte, now int64) {
 func (s *Scheduler) PushDatagram(l *Lane, r *forward.Received, own *[]byte, now int64) {
 	p, b := s.unused.hold(r.Data, own)
 	p.Datagram, p.frames = *r, gso.Segments(len(r.Data), max(r.Stride, r.Segment))
-	if p.Datagram.Data = b; p.frames == 1 && !IsSmall(len(b)) {
+	p.Datagram.Data = b
+	if p.frames == 1 && !IsSmall(len(b)) {
 		p.frames = len(r.Data) / usualFrame // a GSO packet from the kernel's VXLAN device comes without its segment size
 	}
 	from := r.From.As16()

@@ -15,7 +15,8 @@ type list[T any] struct {
 }
 
 func (l *list[T]) push(m *member[T]) {
-	if l.len++; l.head == nil {
+	l.len++
+	if l.head == nil {
 		l.head = m
 	} else {
 		l.tail.next = m
@@ -26,7 +27,8 @@ func (l *list[T]) push(m *member[T]) {
 func (l *list[T]) pop() *member[T] {
 	m := l.head
 	l.head, m.next = m.next, nil
-	if l.len--; l.head == nil {
+	l.len--
+	if l.head == nil {
 		l.tail = nil
 	}
 	return m
@@ -75,10 +77,12 @@ func (r *ring[T]) first(kind int) *T {
 // is spent.
 func (r *ring[T]) charge(kind, cost int, empty bool) {
 	m := r.lists[kind].head
-	if m.credit -= cost; m.credit > 0 && !empty {
+	m.credit -= cost
+	if m.credit > 0 && !empty {
 		return
 	}
-	if r.lists[kind].pop(); kind == bulk {
+	r.lists[kind].pop()
+	if kind == bulk {
 		r.turns++
 	}
 	if !empty {

@@ -68,7 +68,8 @@ func (r *Ring) Save(store *fdstore.Store, now time.Time) error {
 	}
 	f := os.NewFile(uintptr(fd), "keys")
 	defer f.Close()
-	if err = gob.NewEncoder(f).Encode(saved); err == nil {
+	err = gob.NewEncoder(f).Encode(saved)
+	if err == nil {
 		slot(store).PutLast(fd)
 	}
 	return err

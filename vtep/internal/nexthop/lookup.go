@@ -137,7 +137,8 @@ func route(local, peer netip.Addr, port uint16) (routeReply, error) {
 		return fail(err)
 	}
 	if entry.device == 0 && !entry.several && entry.nexthop != 0 {
-		if entry.several, err = isGroup(entry.nexthop); err != nil {
+		entry.several, err = isGroup(entry.nexthop)
+		if err != nil {
 			return fail(err)
 		}
 	}

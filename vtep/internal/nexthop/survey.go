@@ -59,7 +59,8 @@ func (s *Survey) Find(local, peer netip.Addr) (Hop, error) {
 		return Hop{}, routeErr
 	}
 	l, err := s.link(r.device)
-	if err = cmp.Or(routeErr, err); err != nil {
+	err = cmp.Or(routeErr, err)
+	if err != nil {
 		return Hop{Link: l}, err
 	}
 	return Hop{l, r.neighbor(peer)}, s.protected(local, peer)

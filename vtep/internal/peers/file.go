@@ -64,7 +64,8 @@ func (t *Table) load() {
 		return
 	}
 	for name, p := range paths {
-		if p.restored = true; p.MTU >= minPath {
+		p.restored = true
+		if p.MTU >= minPath {
 			t.proven[name] = p
 		}
 	}

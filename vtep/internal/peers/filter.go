@@ -84,7 +84,8 @@ func (f *hostFirewall) on(p path) ruling {
 			in.Payload = string(binary.BigEndian.AppendUint32([]byte{header.VXLANFlagVNI, 0, 0, 0}, uint32(p.vni)<<8))
 			out.Payload = in.Payload
 		}
-		if r = f.through(in, firewall.Prerouting, firewall.Input); !p.incoming {
+		r = f.through(in, firewall.Prerouting, firewall.Input)
+		if !p.incoming {
 			r = r.and(f.through(out, firewall.Output, firewall.Postrouting))
 		}
 	}

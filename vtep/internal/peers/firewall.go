@@ -45,7 +45,8 @@ func (t *Table) setFilter(route *tables.Route, p *peer, device string) ruling {
 	used := path{device: device, local: route.Local.WithZone(""), remote: route.Peer.WithZone(""), vni: anyVNI}
 	r := t.firewall.on(used)
 	for n := range p.networks {
-		if used.vni = n.VNI; r.byVNI && t.firewall.on(used).filter == 0 {
+		used.vni = n.VNI
+		if r.byVNI && t.firewall.on(used).filter == 0 {
 			route.Exempt = append(route.Exempt, n.VNI)
 		}
 	}
@@ -120,7 +121,8 @@ func (t *Table) admitSource(route *tables.Route, p *peer, in path) {
 			return
 		}
 	}
-	if route.From[in.remote] = filter; closed != nil {
+	route.From[in.remote] = filter
+	if closed != nil {
 		route.Closed[in.remote] = closed
 	}
 }
@@ -184,7 +186,8 @@ func (t *Table) rereadFirewall() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	same = same && len(t.firewall.rulings) == len(old)
-	if t.firewall = next; !same && t.updateBypasses(t.peers) {
+	t.firewall = next
+	if !same && t.updateBypasses(t.peers) {
 		t.publish()
 	}
 	return next.rules != nil

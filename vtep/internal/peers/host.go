@@ -133,7 +133,8 @@ func Sources(peers []netip.Addr, port uint16) (found []netip.Addr, err error) {
 			continue
 		}
 		var r route.Route
-		if r, err = route.Lookup(route.Flow{Dst: p, Port: port}); err == nil {
+		r, err = route.Lookup(route.Flow{Dst: p, Port: port})
+		if err == nil {
 			found = append(found, r.Src)
 		}
 	}

@@ -68,7 +68,8 @@ func (t *Table) SetMembers(c Network, names []netip.Addr) (ids []fdb.VTEPID) {
 	if !known {
 		t.added++
 		n = &network{Network: c, order: t.added}
-		if t.networks[c.Name] = n; !c.Sandbox {
+		t.networks[c.Name] = n
+		if !c.Sandbox {
 			t.host.taps.Store(c.Device, true)
 		}
 	}

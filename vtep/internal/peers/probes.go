@@ -102,7 +102,8 @@ func (t *Table) feed() {
 	old, list := t.probed, []pathmtu.Peer(nil)
 	t.probed = map[netip.Addr]*probed{}
 	for _, name := range slices.Compact(names) {
-		if t.probed[name] = old[name]; old[name] == nil {
+		t.probed[name] = old[name]
+		if old[name] == nil {
 			t.probed[name] = new(probed)
 		}
 		delete(old, name)

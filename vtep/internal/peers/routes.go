@@ -91,7 +91,8 @@ func (t *Table) readRoute(p *peer) {
 	case c.Learned == pathmtu.LearnedProbe:
 		// Interfaces keep their size during a search, and while the peer is silent: it may only be restarting.
 		s.Learned, a.Path = LearnedProbe, min(c.Path, route)
-		if p.fits = min(p.fits, route); isProof(&c) {
+		p.fits = min(p.fits, route)
+		if isProof(&c) {
 			p.fits = a.Path
 		}
 	case probed && !c.Settled && p.routed:
@@ -106,7 +107,8 @@ func (t *Table) readRoute(p *peer) {
 	}
 	family := mtu.FamilyOf(a.Addr)
 	s.PathMTU, s.Overhead = a.Path, mtu.Overhead(family, 0)
-	if s.OverlayMTU, err = mtu.OverlayOf(a.Path, family); err != nil {
+	s.OverlayMTU, err = mtu.OverlayOf(a.Path, family)
+	if err != nil {
 		s.Problem = cmp.Or(s.Problem, err.Error())
 	}
 	p.status, p.deadPorts = s, c.DeadPorts

@@ -129,7 +129,8 @@ func (t *Table) SetNode(n Node) bool {
 		return false
 	}
 	t.nodes = maps.Clone(t.nodes)
-	if t.nodes[n.Address] = n; len(n.Candidates) == 0 {
+	t.nodes[n.Address] = n
+	if len(n.Candidates) == 0 {
 		delete(t.nodes, n.Address)
 	}
 	delete(t.sources, n.Address)

@@ -103,7 +103,8 @@ func resize(veth *netlink.LinkAttrs, netns string, want sizes, ipv6 bool) error 
 	text, marked := strings.CutPrefix(veth.Alias, limitMark)
 	limit, err := strconv.Atoi(text)
 	if !marked || err != nil {
-		if limit = veth.MTU; limit == want.mtu {
+		limit = veth.MTU
+		if limit == want.mtu {
 			limit = noLimit
 		}
 		if err := netlink.LinkSetAlias(outer, cmp.Or(veth.Alias, fmt.Sprint(limitMark, limit))); err != nil {

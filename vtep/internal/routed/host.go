@@ -127,7 +127,8 @@ func (h *Host) reconcile() time.Duration {
 	if err == nil || h.failed { // a single failure is usually a container that has just ended
 		h.health.Set(cannotRoute, h.network, err)
 	}
-	if h.failed = err != nil; h.failed {
+	h.failed = err != nil
+	if h.failed {
 		return retryAfter
 	}
 	return checkEvery

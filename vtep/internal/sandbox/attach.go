@@ -101,7 +101,8 @@ func (s *Sandbox) Attach(spec Spec, mode Mode) (created bool, err error) {
 	var ns *link.Namespace
 	switch {
 	case spec.Handover:
-		if got, err = s.Offer(s.veth(next)); err == nil {
+		got, err = s.Offer(s.veth(next))
+		if err == nil {
 			next.took(got)
 		}
 		if err == nil && mode == Verify && !got.Made {
@@ -110,7 +111,8 @@ func (s *Sandbox) Attach(spec Spec, mode Mode) (created bool, err error) {
 	case old != nil && mode != Follow:
 		got, err = s.refresh(next)
 	default:
-		if ns, err = link.OpenNamespace(spec.NetNS); err != nil {
+		ns, err = link.OpenNamespace(spec.NetNS)
+		if err != nil {
 			return false, &NamespaceError{err}
 		}
 		defer ns.Close()
@@ -120,7 +122,8 @@ func (s *Sandbox) Attach(spec Spec, mode Mode) (created bool, err error) {
 	}
 	if err == nil {
 		s.put(spec.ID, next)
-		if err = s.plug(next); err != nil {
+		err = s.plug(next)
+		if err != nil {
 			defer s.schedule(func(p *pending) { p.all = true }) // the port may have its new rules
 			if got.Made {
 				err = errors.Join(err, s.Disconnect(spec.ID))
@@ -202,7 +205,8 @@ func (s *Sandbox) put(id string, i *Interface) {
 	defer s.cfg.Changed(id, i == nil)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.attached[id] = i; i == nil {
+	s.attached[id] = i
+	if i == nil {
 		delete(s.attached, id)
 	}
 }

@@ -57,7 +57,8 @@ func (s *Sandbox) watch(full bool) {
 		var err error
 		w, err = s.WatchChanges(s.host.Log, func(c link.Change) {
 			s.schedule(func(p *pending) {
-				if p.all = p.all || c.All || len(p.changes) >= maxChanges; !p.all {
+				p.all = p.all || c.All || len(p.changes) >= maxChanges
+				if !p.all {
 					p.changes[c] = true
 				}
 			})
@@ -67,7 +68,8 @@ func (s *Sandbox) watch(full bool) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.watching = w; full {
+	s.watching = w
+	if full {
 		s.checked = time.Time{}
 	}
 }
@@ -117,7 +119,8 @@ func (s *Sandbox) Check(ctx context.Context, now time.Time, full bool) (repaired
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.named = s.Named(); err != nil || stale {
+	s.named = s.Named()
+	if err != nil || stale {
 		s.retry.Fail(now)
 	} else if p.all {
 		s.retry.Reset()

@@ -66,12 +66,14 @@ func (s *Sandbox) SetPolicy(p Policy) {
 	defer s.work.Unlock()
 	f := s.Filter
 	inherited := !f.known && s.Adopted
-	if f.known = true; p.Filter == nil && f.want.Filter == nil && !inherited {
+	f.known = true
+	if p.Filter == nil && f.want.Filter == nil && !inherited {
 		return
 	}
 	p.Released = append(f.want.Released, p.Released...) // after a failure
 	f.want = p
-	if f.reconcile(); f.err != nil {
+	f.reconcile()
+	if f.err != nil {
 		s.schedule(func(p *pending) { p.all = true })
 	}
 }
@@ -93,7 +95,8 @@ func (f *Filter) Divert(index int) error {
 	if index != 0 && index != f.index { // it has been replaced meanwhile
 		return nil
 	}
-	if f.diverted = index; index == 0 {
+	f.diverted = index
+	if index == 0 {
 		return floodTo(f.box.cfg.TAP, policyPort)
 	}
 	return floodTo(policyPort, f.box.cfg.TAP)
@@ -149,10 +152,12 @@ func (f *Filter) reconcile() (written bool) {
 			covered, f.want.Released = nil, nil
 			return f.remove()
 		}
-		if written, err = f.write(); err != nil {
+		written, err = f.write()
+		if err != nil {
 			return err
 		}
-		if covered = isolated; s.cfg.FastPath {
+		covered = isolated
+		if s.cfg.FastPath {
 			index, err = f.openPolicyPort()
 		} else {
 			err = f.closePolicyPort() // of an earlier process
@@ -206,7 +211,8 @@ func openWatched(family nftables.TableFamily) (*nft.Table, error) {
 func (f *Filter) write() (written bool, err error) {
 	if f.rules == nil {
 		var t *nft.Table
-		if t, err = openWatched(nftables.TableFamilyBridge); err != nil {
+		t, err = openWatched(nftables.TableFamilyBridge)
+		if err != nil {
 			return false, err
 		}
 		f.mu.Lock()
@@ -225,7 +231,8 @@ func (f *Filter) write() (written bool, err error) {
 		}
 	}
 	if br.Conntrack && !f.box.host.bridgeConntrack() {
-		if f.tracking, err = openWatched(nftables.TableFamilyINet); err != nil {
+		f.tracking, err = openWatched(nftables.TableFamilyINet)
+		if err != nil {
 			return false, err
 		}
 		br.Conntrack = false
@@ -275,7 +282,8 @@ func (f *Filter) forget() error {
 	}
 	_, err := ctflow.Delete(func(x ctflow.Flow) bool { return released[x.Original.Src.Addr()] || released[x.Original.Dst.Addr()] })
 	err = errors.Join(err, enforce.ForgetPairs(f.rules, released))
-	if f.box.cfg.Revoked(); err == nil {
+	f.box.cfg.Revoked()
+	if err == nil {
 		f.want.Released = nil
 	}
 	return err
@@ -284,7 +292,8 @@ func (f *Filter) forget() error {
 // remove undoes everything, also for an earlier process.
 func (f *Filter) remove() error {
 	chains, err := nft.With(nftables.TableFamilyBridge, enforce.BridgeTable, (*nft.Table).Chains)
-	if f.close(); nft.Unsupported(err) || err == nil && len(chains) == 0 {
+	f.close()
+	if nft.Unsupported(err) || err == nil && len(chains) == 0 {
 		return nil
 	}
 	defer f.box.cfg.Revoked()

@@ -31,7 +31,8 @@ func openPolicyPort() (index int, fresh bool, err error) {
 	port, err := netlink.LinkByName(policyPort)
 	if isAbsent(err) {
 		attrs := netlink.LinkAttrs{Name: policyPort, MTU: 65535, TxQLen: -1, NumTxQueues: 1, NumRxQueues: 1}
-		if err = netlink.LinkAdd(&netlink.Veth{LinkAttrs: attrs, PeerName: policyPeer, PeerTxQLen: -1}); err == nil {
+		err = netlink.LinkAdd(&netlink.Veth{LinkAttrs: attrs, PeerName: policyPeer, PeerTxQLen: -1})
+		if err == nil {
 			port, err = netlink.LinkByName(policyPort)
 		}
 	}
@@ -45,11 +46,13 @@ func openPolicyPort() (index int, fresh bool, err error) {
 	if a := port.Attrs(); a.RawFlags&unix.IFF_LOWER_UP == 0 || a.Flags&net.FlagUp == 0 {
 		err = errors.Join(netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: a.ParentIndex}}), netlink.LinkSetUp(port))
 	}
-	if fresh = port.Attrs().MasterIndex != bridge.Attrs().Index; err == nil && fresh {
+	fresh = port.Attrs().MasterIndex != bridge.Attrs().Index
+	if err == nil && fresh {
 		err = errors.Join(netlink.LinkSetMaster(port, bridge), netlink.LinkSetLearning(port, false))
 	}
 	for end := time.Now().Add(readyTime); err == nil && port.Attrs().OperState != netlink.OperUp; time.Sleep(time.Millisecond) {
-		if port, err = netlink.LinkByName(policyPort); err == nil && time.Now().After(end) {
+		port, err = netlink.LinkByName(policyPort)
+		if err == nil && time.Now().After(end) {
 			err = errors.New("it does not come up")
 		}
 	}

@@ -94,12 +94,14 @@ type Sandbox struct {
 func (h *Host) Open(c Config) (_ *Sandbox, err error) {
 	s := &Sandbox{host: h, cfg: c, attached: map[string]*Interface{}, retry: loop.Backoff{Min: retryMin, Max: retryMax}}
 	s.Filter = &Filter{box: s}
-	if s.Sandbox, s.Adopted, err = link.OpenSandbox(c.VNI, h.Namespace); err != nil {
+	s.Sandbox, s.Adopted, err = link.OpenSandbox(c.VNI, h.Namespace)
+	if err != nil {
 		return nil, err
 	}
 	if s.Adopted {
 		var size int
-		if s.left, size, err = s.Inventory(); err != nil {
+		s.left, size, err = s.Inventory()
+		if err != nil {
 			return nil, errors.Join(err, s.Sandbox.Close())
 		}
 		s.LeftMTU, s.pending.quiet = mtu.OverlayMTU(size), true
@@ -269,7 +271,8 @@ func (s *Sandbox) repairPorts(ports []*Interface) (repaired []string, missing li
 			Device: i.port, MTU: m, TxQueueLen: c.TxQueueLen, GSOMaxSize: s.portGSO(), Learning: !c.Isolate, Flood: !c.Isolate, MAC: i.MAC,
 		})
 	}
-	if repaired, err = s.Repair(l); errors.As(err, &missing) {
+	repaired, err = s.Repair(l)
+	if errors.As(err, &missing) {
 		err = nil
 	}
 	return repaired, missing, err
@@ -288,7 +291,8 @@ func (s *Sandbox) guard(of []*Interface) (written bool, err error) {
 	for _, i := range of {
 		p := guard.Port{Device: i.port, MAC: i.MAC, MACs: i.Permit.MACs, Allowed: i.Permit.Addresses}
 		for _, a := range i.Addresses {
-			if p.Addresses = append(p.Addresses, a.Addr()); i.Router || i.Permit.Router {
+			p.Addresses = append(p.Addresses, a.Addr())
+			if i.Router || i.Permit.Router {
 				p.Routes = append(p.Routes, a.Masked())
 			}
 		}
@@ -330,7 +334,8 @@ func (s *Sandbox) redirectGateway() (written bool) {
 		r.Device, r.Host = g.port, g.MAC
 	}
 	err := s.Do(func() (err error) {
-		if written, err = gateway.Apply(r); err != nil && r.Device != "" {
+		written, err = gateway.Apply(r)
+		if err != nil && r.Device != "" {
 			return fmt.Errorf("network %s: %w", s.cfg.Network, err)
 		}
 		return nil

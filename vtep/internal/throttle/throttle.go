@@ -67,7 +67,8 @@ func (t *Throttle) Interactive(now int64) {
 	if t == nil || now >= t.bulk || now >= t.contended {
 		return
 	}
-	if t.active = now + window; t.balance(now) >= reserve {
+	t.active = now + window
+	if t.balance(now) >= reserve {
 		t.budget -= now + hold - max(now, t.holding)
 		t.holding = now + hold
 	}
@@ -97,7 +98,8 @@ func (t *Throttle) Pause(now int64) {
 	if t == nil || t.unpaused < pauseEvery {
 		return
 	}
-	if t.unpaused = 0; now < t.active && t.balance(now) > 0 {
+	t.unpaused = 0
+	if now < t.active && t.balance(now) > 0 {
 		t.thread.Sleep(pause)
 		end := t.now()
 		t.spend(end, end-now)

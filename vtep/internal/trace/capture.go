@@ -102,7 +102,8 @@ func (h *Host) Capture(ctx context.Context, cfg CaptureConfig, each func(Capture
 	}
 	defer h.Fast.Watch()()
 	s := &session{host: h, cfg: cfg, each: each, rings: map[device]*ring{}, seen: h.lastDrop()}
-	if s.code, err = cfg.Filter.Program(uint32(cfg.Snap)); err != nil {
+	s.code, err = cfg.Filter.Program(uint32(cfg.Snap))
+	if err != nil {
 		return err
 	}
 	defer func() {
@@ -211,7 +212,8 @@ func (s *session) follow() error {
 	}
 	for d, r := range s.rings {
 		s.count(r)
-		if r.endpoint = wanted[d]; r.endpoint == "" || !r.bound() {
+		r.endpoint = wanted[d]
+		if r.endpoint == "" || !r.bound() {
 			s.close(d)
 		}
 	}

@@ -78,14 +78,17 @@ func (h *Host) Depart(network, id string, p Packet) (*Departure, error) {
 	if forwards {
 		from = netip.Addr{}
 	}
-	if d.Way, d.NoWay = ns.WayTo(from, p.Dst); d.NoWay != nil || d.Way.Here {
+	d.Way, d.NoWay = ns.WayTo(from, p.Dst)
+	if d.NoWay != nil || d.Way.Here {
 		return d, nil
 	}
-	if p.Src = cmp.Or(p.Src, d.Way.Src); !p.Src.IsValid() {
+	p.Src = cmp.Or(p.Src, d.Way.Src)
+	if !p.Src.IsValid() {
 		d.NoWay = errors.New("its interface has no address to send from")
 		return d, nil
 	}
-	if d.Way.Src = p.Src; forwards {
+	d.Way.Src = p.Src
+	if forwards {
 		d.Stack.Request.Packet = p.between("", d.Way.Device)
 	} else if err := ns.Do(func() error { d.Stack = readStack(p.between("", d.Way.Device)); return nil }); err != nil {
 		return nil, err
@@ -102,25 +105,30 @@ func (h *Host) Depart(network, id string, p Packet) (*Departure, error) {
 		return d, nil
 	}
 	d.Owner, _ = n.Tables.Neighbors.Lookup(d.Way.NextHop)
-	if d.MAC = d.Way.MAC; d.MAC.IsZero() {
+	d.MAC = d.Way.MAC
+	if d.MAC.IsZero() {
 		d.Asks = true
-		if d.MAC, d.Unanswered = h.resolve(n, c.Inside.MAC, p.Src, d.Way.NextHop); d.Unanswered != forward.NotDropped {
+		d.MAC, d.Unanswered = h.resolve(n, c.Inside.MAC, p.Src, d.Way.NextHop)
+		if d.Unanswered != forward.NotDropped {
 			return d, nil
 		}
 	}
 	d.Packet = p.Bytes(0)
 	t := h.Tables.TryLeave(n.Tables, inFrame(c.Inside.MAC, d.MAC, d.Packet), h.Port)
-	if d.Reason = t.Reason; t.Reason == forward.DestinationLocal {
+	d.Reason = t.Reason
+	if t.Reason == forward.DestinationLocal {
 		// A packet for the gateway's MAC address goes to the gateway interface, unless it is for the bridge itself.
 		routed := d.MAC == n.Tables.GatewayMAC && !slices.Contains(n.Gateways, p.Dst) && !slices.Contains(sandbox.Resolvers(), p.Dst)
 		if to := n.Sandbox.Find(func(i *sandbox.Interface) bool { return i.MAC == d.MAC || routed && i.Router }); to != nil {
-			if d.Here = to.ID; to.Router {
+			d.Here = to.ID
+			if to.Router {
 				d.HostPort = to.Device
 			}
 		}
 		return d, nil
 	}
-	if d.Uplink, err = n.Sandbox.PortState(n.Device); err != nil || len(t.VTEPs) == 0 {
+	d.Uplink, err = n.Sandbox.PortState(n.Device)
+	if err != nil || len(t.VTEPs) == 0 {
 		return d, err
 	}
 	for _, id := range t.VTEPs {
@@ -175,7 +183,8 @@ func (h *Host) Arrive(network, id string, from netip.Addr, datagram []byte, seal
 	if a.Reason != forward.NotDropped {
 		return a, nil
 	}
-	if a.Uplink, err = n.Sandbox.PortState(n.Device); err != nil || a.Uplink != "" {
+	a.Uplink, err = n.Sandbox.PortState(n.Device)
+	if err != nil || a.Uplink != "" {
 		return a, err
 	}
 	return a, h.Deliver(a, network, id, datagram[header.VXLANLen+header.EthernetLen:])
@@ -189,7 +198,8 @@ func (h *Host) Deliver(a *Arrival, network, id string, packet []byte) error {
 	}
 	a.Packet = p
 	_, ns, c, err := h.container(network, id)
-	if a.Container = c; err != nil || c.Lost != nil {
+	a.Container = c
+	if err != nil || c.Lost != nil {
 		return err
 	}
 	defer ns.Close()
@@ -222,7 +232,8 @@ func (h *Host) container(network, id string) (Network, *link.Namespace, Containe
 	c := Container{Attached: all[i]}
 	ns, err := link.OpenNamespace(c.NetNS)
 	if err == nil {
-		if c.Inside, err = n.Sandbox.Look(ns, id); err == nil {
+		c.Inside, err = n.Sandbox.Look(ns, id)
+		if err == nil {
 			c.Port, err = n.Sandbox.PortState(link.HostEnd(id))
 		}
 		if err != nil {

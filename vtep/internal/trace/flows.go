@@ -88,7 +88,8 @@ func (f *Flows) Run(ctx context.Context) {
 		}
 		for _, d := range f.host.Samples.After(f.drop) {
 			frame, _ := frameOf(&d)
-			if f.drop = d.Seq; d.Network != "" && d.Reason != forward.DestinationLocal {
+			f.drop = d.Seq
+			if d.Network != "" && d.Reason != forward.DestinationLocal {
 				f.count(d.Network, d.Sealed, frame, func(flow *Flow) { flow.Drops, flow.Reason = flow.Drops+1, d.Reason })
 			}
 		}
@@ -174,7 +175,8 @@ func flowOf(frame []byte) (k flowKey, ok bool) {
 		k.Client, k.Server = header.ARP(packet).SenderIP(), header.ARP(packet).TargetIP()
 	case header.EtherTypeIPv4:
 		ip := header.IPv4(packet)
-		if k.Client, k.Server, k.Protocol = ip.Src(), ip.Dst(), ip.Protocol(); ip.FragmentOffset() == 0 {
+		k.Client, k.Server, k.Protocol = ip.Src(), ip.Dst(), ip.Protocol()
+		if ip.FragmentOffset() == 0 {
 			upper = packet[ip.HeaderLen():]
 		}
 	case header.EtherTypeIPv6:

@@ -100,7 +100,8 @@ func ParsePacket(b []byte) (Packet, error) {
 	if f.Parse(framed) != frame.Sound || f.L4Off == 0 {
 		return p, errors.New("not a ping, TCP or UDP packet")
 	}
-	if p.Protocol = f.Proto; f.L3 == frame.IPv4 {
+	p.Protocol = f.Proto
+	if f.L3 == frame.IPv4 {
 		ip := header.IPv4(framed[f.L3Off:])
 		p.Src, p.Dst = ip.Src(), ip.Dst()
 	} else {

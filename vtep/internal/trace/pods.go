@@ -14,13 +14,16 @@ func (n Network) pod(a netip.Addr) (ns *link.Namespace, c Container) {
 	if veth == nil {
 		return nil, Container{Lost: &NoPodError{a}}
 	}
-	if c.Veth, c.NetNS = veth.Name, link.NamespacesByID(veth.NetNsID)[veth.NetNsID]; c.NetNS == "" {
+	c.Veth, c.NetNS = veth.Name, link.NamespacesByID(veth.NetNsID)[veth.NetNsID]
+	if c.NetNS == "" {
 		return nil, Container{Lost: &NoPodError{a}}
 	}
-	if ns, c.Lost = link.OpenNamespace(c.NetNS); c.Lost != nil {
+	ns, c.Lost = link.OpenNamespace(c.NetNS)
+	if c.Lost != nil {
 		return nil, c
 	}
-	if c.Inside, c.Lost = ns.Look(veth.ParentIndex); c.Lost != nil {
+	c.Inside, c.Lost = ns.Look(veth.ParentIndex)
+	if c.Lost != nil {
 		ns.Close()
 	}
 	c.Attached.MAC, c.Up = c.Inside.MAC, c.Up && veth.Flags&net.FlagUp != 0

@@ -59,7 +59,8 @@ func (h *Host) Pass(device string, p Packet) (*Passage, error) {
 	}
 	out, q, there, back := new(Passage), p.between(device, ""), inbound, outbound
 	out.Way, out.NoWay = ns.WayTo(netip.Addr{}, p.Dst)
-	if q.ToLocal = out.Way.Here; device == "" {
+	q.ToLocal = out.Way.Here
+	if device == "" {
 		q.Out, there, back = out.Way.Device, outbound, inbound
 	}
 	if r := rules.Through(q, there[0]); len(r.Targets) > 0 { // DNAT comes before the route
@@ -67,7 +68,8 @@ func (h *Host) Pass(device string, p Packet) (*Passage, error) {
 		out.Way, out.NoWay = ns.WayTo(netip.Addr{}, out.Led.Addr())
 	}
 	if !out.Way.Here {
-		if q.Out, q.Masquerade = out.Way.Device, out.Way.Src; device != "" {
+		q.Out, q.Masquerade = out.Way.Device, out.Way.Src
+		if device != "" {
 			there, back, out.NoWay = forwarded, forwarded, cmp.Or(out.NoWay, forwards(p.Dst, device, q.Out))
 		}
 	}

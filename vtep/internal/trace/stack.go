@@ -114,7 +114,8 @@ func (s *Stack) listens() bool {
 		return sysctl(map[bool]string{true: "ipv4/icmp_echo_ignore_all", false: "ipv6/icmp/echo_ignore_all"}[p.Dst.Is4()]) != "1"
 	}
 	at := netip.AddrPortFrom(p.Dst, p.DstPort)
-	if s.Listeners, _ = holders.Listeners(p.Protocol); len(s.Listeners) == 0 { // the kernel may lack sock_diag
+	s.Listeners, _ = holders.Listeners(p.Protocol)
+	if len(s.Listeners) == 0 { // the kernel may lack sock_diag
 		return holders.Bound(map[byte]string{header.ProtoTCP: "tcp", header.ProtoUDP: "udp"}[p.Protocol], at)
 	}
 	return slices.ContainsFunc(s.Listeners, func(l holders.Listener) bool { return l.Takes(at, p.In) && !l.Full })

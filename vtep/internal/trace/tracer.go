@@ -35,13 +35,15 @@ type Tracer struct {
 // Trace starts to watch for a packet at the container of an endpoint.
 func (h *Host) Trace(network, id string, p Packet) (*Tracer, error) {
 	n, ns, c, err := h.container(network, id)
-	if err = cmp.Or(err, c.Lost); err != nil {
+	err = cmp.Or(err, c.Lost)
+	if err != nil {
 		return nil, err
 	}
 	defer ns.Close()
 	outer := n.Sandbox.Namespace
 	if c.Veth != "" {
-		if outer, err = link.OpenNamespace(hostNetNS); err != nil {
+		outer, err = link.OpenNamespace(hostNetNS)
+		if err != nil {
 			return nil, err
 		}
 		defer outer.Close()
@@ -144,7 +146,8 @@ type TestPacket struct {
 // Prepare opens the socket from which the container of an endpoint sends a test packet.
 func (h *Host) Prepare(network, id string, p Packet) (*TestPacket, error) {
 	_, ns, c, err := h.container(network, id)
-	if err = cmp.Or(err, c.Lost); err != nil {
+	err = cmp.Or(err, c.Lost)
+	if err != nil {
 		return nil, err
 	}
 	s := &TestPacket{Packet: p, fd: -1, ns: ns}
@@ -172,11 +175,13 @@ func (s *TestPacket) open() (err error) {
 	case header.ProtoTCP:
 		kind = unix.SOCK_STREAM
 	case header.ProtoICMP:
-		if kind, protocol = unix.SOCK_RAW, unix.IPPROTO_ICMP; p.Dst.Is6() {
+		kind, protocol = unix.SOCK_RAW, unix.IPPROTO_ICMP
+		if p.Dst.Is6() {
 			protocol = unix.IPPROTO_ICMPV6
 		}
 	}
-	if s.fd, err = unix.Socket(family, kind|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, protocol); err != nil {
+	s.fd, err = unix.Socket(family, kind|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, protocol)
+	if err != nil {
 		return err
 	}
 	if err := unix.Bind(s.fd, sockaddr(p.Src, 0)); err != nil {

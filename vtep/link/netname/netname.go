@@ -109,7 +109,8 @@ func unmount(target string) error {
 func shareNames() error {
 	err := unix.Mount("", Dir, "none", unix.MS_SHARED|unix.MS_REC, "")
 	if errors.Is(err, unix.EINVAL) { // not a mount point yet
-		if err = unix.Mount(Dir, Dir, "none", unix.MS_BIND|unix.MS_REC, ""); err == nil {
+		err = unix.Mount(Dir, Dir, "none", unix.MS_BIND|unix.MS_REC, "")
+		if err == nil {
 			err = unix.Mount("", Dir, "none", unix.MS_SHARED|unix.MS_REC, "")
 		}
 	}

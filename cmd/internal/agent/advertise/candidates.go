@@ -73,7 +73,8 @@ func Candidates(host Host, advertise, remotes []string) ([]netip.Addr, controlpl
 	if len(local) == 0 {
 		choice.Derived = true
 		var err error
-		if local, err = sources(host, choice.Toward); err != nil {
+		local, err = sources(host, choice.Toward)
+		if err != nil {
 			local = onUplink(host)
 		}
 		if len(local) == 0 {
@@ -113,7 +114,8 @@ func renewed(host Host, c controlplane.Choice, now, managers []netip.Addr) ([]ne
 		return has && !slices.Contains(c.Stated, a)
 	})
 	if err != nil {
-		if own = onUplink(host); own == nil {
+		own = onUplink(host)
+		if own == nil {
 			return nil, err
 		}
 		if len(out) > 0 {

@@ -90,7 +90,8 @@ func (a *Addresses) run(ctx context.Context, changes <-chan struct{}) {
 		case <-a.changed:
 		case <-due:
 			last, due = time.Now(), time.After(resyncEvery)
-			if soon = a.check(ctx); soon {
+			soon = a.check(ctx)
+			if soon {
 				due = time.After(checkEvery)
 			}
 			continue
@@ -121,7 +122,8 @@ func (a *Addresses) check(ctx context.Context) (again bool) {
 		return true
 	}
 	twice := slices.Equal(next, a.found)
-	if a.found = next; slices.Equal(next, now) {
+	a.found = next
+	if slices.Equal(next, now) {
 		a.moved = nil
 		a.health.Set(announceCheck, "", nil)
 		err := a.agent.Move(nil)

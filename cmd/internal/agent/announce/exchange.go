@@ -83,7 +83,8 @@ func (x *Exchange) All(self string) map[string]*statev1.Batch {
 	for node, m := range x.received {
 		out[node] = m.batch
 	}
-	if delete(out, self); len(x.own.GetDeltas()) > 0 {
+	delete(out, self)
+	if len(x.own.GetDeltas()) > 0 {
 		out[self] = x.own
 	}
 	return out
@@ -151,7 +152,8 @@ func (x *Exchange) Receive(ctx context.Context, node string, b *statev1.Batch) {
 	}
 	x.mu.Lock()
 	changed := !same(x.received[node].batch, b)
-	if delete(x.received, node); len(b.Deltas) > 0 {
+	delete(x.received, node)
+	if len(b.Deltas) > 0 {
 		x.received[node] = message{batch: b, at: time.Now()}
 	}
 	x.mu.Unlock()

@@ -101,7 +101,8 @@ func (f *file) read() (records []*Record, err error) {
 	var all envelope
 	var extra map[string]json.RawMessage
 	if json.Unmarshal(b, &all.Attachments) != nil {
-		if extra, err = decode(b, &all); err != nil {
+		extra, err = decode(b, &all)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -182,7 +183,8 @@ func (f *file) write(records map[string]*Record, sorted []*Record) error {
 	f.writeCopy(b)
 	var err error
 	if f.version != 0 {
-		if b, err = encode(map[string]any{"version": f.version, "attachments": json.RawMessage(b)}, f.extra, ""); err != nil {
+		b, err = encode(map[string]any{"version": f.version, "attachments": json.RawMessage(b)}, f.extra, "")
+		if err != nil {
 			return err
 		}
 	}

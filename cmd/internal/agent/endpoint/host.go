@@ -109,7 +109,8 @@ func (h *Host) locate(r *Record) Event {
 	case rebooted:
 		return NotStarted
 	}
-	if r.found = ""; r.Namespace.Cookie != h.Home {
+	r.found = ""
+	if r.Namespace.Cookie != h.Home {
 		r.found = h.Find(r.Namespace)
 	}
 	if r.found == "" {

@@ -43,7 +43,8 @@ func (t *Table) set(id string, r *Record) {
 	if old := t.records[id]; old != nil {
 		delete(t.records, id)
 		t.all = without(t.all, old)
-		if t.byNetwork[old.Network] = without(t.byNetwork[old.Network], old); len(t.byNetwork[old.Network]) == 0 {
+		t.byNetwork[old.Network] = without(t.byNetwork[old.Network], old)
+		if len(t.byNetwork[old.Network]) == 0 {
 			delete(t.byNetwork, old.Network)
 		}
 		t.changed[old.Network] = true
@@ -59,7 +60,8 @@ func (t *Table) set(id string, r *Record) {
 		t.set(r.ID, nil)
 	}
 	t.records[r.ID], t.file.dirty[r.ID], t.changed[r.Network] = r, true, true
-	if t.all = with(t.all, r); r.Link != None {
+	t.all = with(t.all, r)
+	if r.Link != None {
 		t.byNetwork[r.Network] = with(t.byNetwork[r.Network], r)
 	}
 }
@@ -140,11 +142,13 @@ func (t *Table) update(old *Record, e Event, edit func(*Record)) *Record {
 	if state.Link == Gone && old.Link != Gone {
 		r.EndedAt = time.Now()
 	}
-	if r.State = state; edit != nil {
+	r.State = state
+	if edit != nil {
 		edit(&r)
 	}
 	changed := t.changed[r.Network]
-	if t.set(old.ID, &r); !changed && (e == AttachFailed || samePlan(*old, r)) { // a failure is retried later, not at once
+	t.set(old.ID, &r)
+	if !changed && (e == AttachFailed || samePlan(*old, r)) { // a failure is retried later, not at once
 		delete(t.changed, r.Network)
 	}
 	return t.records[r.ID]

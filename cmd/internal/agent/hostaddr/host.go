@@ -54,7 +54,8 @@ func (l Local) Survey() Host { return l.survey(true) }
 func (l Local) survey(allRoutes bool) (h Host) {
 	seen := map[netip.Addr]bool{}
 	add := func(a netip.Addr, role string) {
-		if a = a.Unmap(); a.IsGlobalUnicast() && !seen[a] {
+		a = a.Unmap()
+		if a.IsGlobalUnicast() && !seen[a] {
 			seen[a] = true
 			h.Servers = append(h.Servers, Server{a, role})
 		}

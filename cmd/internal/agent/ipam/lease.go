@@ -144,7 +144,8 @@ func (a *Allocator) Lease(ctx context.Context, req Request) (e *statev1.Endpoint
 // conflict returns the error with which the managers would refuse an endpoint, going by the replica. spare may be nil.
 func (a *Allocator) conflict(add *statev1.AddEndpoint, spare *statev1.Endpoint) error {
 	for _, o := range a.cp.Tables().Endpoints(add.Network, "") {
-		if o = a.table.Local(o); o == nil || o.Id == spare.GetId() {
+		o = a.table.Local(o)
+		if o == nil || o.Id == spare.GetId() {
 			continue
 		}
 		if i := slices.IndexFunc(add.Ips, func(ip string) bool { return slices.Contains(o.Ips, ip) }); i >= 0 {

@@ -173,7 +173,8 @@ func (a *Allocator) Release(ctx context.Context, network string, prefixes []neti
 			continue
 		}
 		var err error
-		if gateway = gateway || e.Host; e.Spare {
+		gateway = gateway || e.Host
+		if e.Spare {
 			a.table.Locate(e.Id)
 			err = a.table.Retire(e)
 		}

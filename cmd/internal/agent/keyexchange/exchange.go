@@ -145,7 +145,8 @@ func (r *Exchange) takeWanted() {
 		if !wanted[p.address] {
 			continue
 		}
-		if p.wanted = now; !p.asking && p.due.IsZero() {
+		p.wanted = now
+		if !p.asking && p.due.IsZero() {
 			p.due = now
 		}
 	}

@@ -48,14 +48,16 @@ func (t *Tracker) Choose(on advertise.Host, req Request) (*Change, error) {
 	defer t.mu.Unlock()
 	c := &Change{t: t}
 	err = t.refresh()
-	if c.before = t.record; c.before != nil && len(req.Underlay) == 0 {
+	c.before = t.record
+	if c.before != nil && len(req.Underlay) == 0 {
 		allowed = c.before.Allowed
 	}
 	var refused error
 	if err == nil {
 		err = inspect(t.cfg.Port(), func(h *host) { refused = c.choose(h, on, req, allowed) })
 	}
-	if err = cmp.Or(err, refused); err != nil {
+	err = cmp.Or(err, refused)
+	if err != nil {
 		t.changing.Unlock()
 		return nil, err
 	}
@@ -89,7 +91,8 @@ func (c *Change) choose(h *host, on advertise.Host, req Request, allowed route.A
 			req.Remotes = []string{a.String()}
 		}
 	}
-	if c.Addresses, c.Choice, err = advertise.Candidates(confined{on, func() view { return within }}, req.Advertise, req.Remotes); err != nil {
+	c.Addresses, c.Choice, err = advertise.Candidates(confined{on, func() view { return within }}, req.Advertise, req.Remotes)
+	if err != nil {
 		return err
 	}
 	if keep {
@@ -103,7 +106,8 @@ func (c *Change) choose(h *host, on advertise.Host, req Request, allowed route.A
 	} else if len(req.Nodes) > 0 && !nearest(h, req.Nodes).IsValid() {
 		c.record.await(h, req.Nodes[0])
 	}
-	if c.record.Allowed = allowed; list.IsZero() {
+	c.record.Allowed = allowed
+	if list.IsZero() {
 		within = view{scope: recorded(h, &c.record), devices: h.devices}
 		c.Addresses = slices.DeleteFunc(c.Addresses, func(a netip.Addr) bool {
 			d := h.holding(a)
@@ -132,7 +136,8 @@ func (c *Change) End(keep bool) {
 	if c.t.joining == nil {
 		return
 	}
-	if c.t.record = c.t.joining; !keep && c.before != nil {
+	c.t.record = c.t.joining
+	if !keep && c.before != nil {
 		c.t.record = c.before
 	}
 	c.t.joining = nil

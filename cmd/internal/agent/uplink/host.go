@@ -117,7 +117,8 @@ func inspect(port uint16, use func(*host)) (failed error) {
 	for _, a := range addresses {
 		ip, _ := netip.AddrFromSlice(a.IP)
 		bits, _ := a.Mask.Size()
-		if ip = ip.Unmap(); ip.Is4() || !ip.IsLinkLocalUnicast() {
+		ip = ip.Unmap()
+		if ip.Is4() || !ip.IsLinkLocalUnicast() {
 			assigned[a.LinkIndex] = append(assigned[a.LinkIndex], netip.PrefixFrom(ip, bits))
 		}
 	}

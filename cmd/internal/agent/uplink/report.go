@@ -87,7 +87,8 @@ func (t *Tracker) Outside(locals, peer []netip.Addr) (problem, remedy string) {
 	for _, a := range peer {
 		r, err := route.Among(locals, a, t.cfg.Port())
 		if err != nil { // the local address may be gone
-			if r, err = route.Lookup(route.Flow{Dst: a, Port: t.cfg.Port()}); err != nil || !slices.ContainsFunc(locals, func(l netip.Addr) bool { return l.Is4() == a.Is4() }) {
+			r, err = route.Lookup(route.Flow{Dst: a, Port: t.cfg.Port()})
+			if err != nil || !slices.ContainsFunc(locals, func(l netip.Addr) bool { return l.Is4() == a.Is4() }) {
 				continue
 			}
 		}

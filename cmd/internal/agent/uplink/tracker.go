@@ -208,7 +208,8 @@ func (t *Tracker) refresh() error {
 			next, scope = t.derive(h, t.recordOf(h, m), m)
 			devices, steering = h.devices, t.steering(h, next, scope, m)
 		})
-		if t.health.Set(inspectCheck, "", err); err != nil {
+		t.health.Set(inspectCheck, "", err)
+		if err != nil {
 			return err
 		}
 	}

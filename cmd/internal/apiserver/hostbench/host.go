@@ -51,7 +51,8 @@ type host struct {
 
 // setUp creates the contenders. One that fails is recorded in h.info and does not stop the others.
 func (h *host) setUp(ctx context.Context, s side) (err error) {
-	if h.path, err = awaitPath(ctx, h.vtep, h.peer); err != nil {
+	h.path, err = awaitPath(ctx, h.vtep, h.peer)
+	if err != nil {
 		return err
 	}
 	h.info, h.containers = describe(&h.path), map[string]*benchhost.Namespace{}
@@ -120,7 +121,8 @@ func (h *host) listen(ctx context.Context, name string) error {
 	at := receiverSide.address()
 	if name == underlay {
 		// The sender chooses the address, and NAT may translate it.
-		if at = netip.IPv4Unspecified(); slices.ContainsFunc(h.vtep.Status().Addresses, netip.Addr.Is6) {
+		at = netip.IPv4Unspecified()
+		if slices.ContainsFunc(h.vtep.Status().Addresses, netip.Addr.Is6) {
 			at = netip.IPv6Unspecified()
 		}
 	}

@@ -49,7 +49,8 @@ func (s *Service) answer(ctx context.Context, from *statev1.Node, info *overlayd
 			}
 			if req.Load != nil {
 				res := new(peerv1.BenchResponse)
-				if res.Cpu, err = watchCPU(ctx, req.Load); err == nil {
+				res.Cpu, err = watchCPU(ctx, req.Load)
+				if err == nil {
 					err = send(res)
 				}
 			}

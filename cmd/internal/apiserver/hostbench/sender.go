@@ -66,7 +66,8 @@ func (s *Service) OpenBench(ctx context.Context, open *overlaydv1.OpenBenchReque
 func (s *Service) lead(ctx context.Context, p *pair, c peerv1connect.BenchServiceClient, ready func(*overlaydv1.BenchHost) error) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if p.stream, err = c.Bench(ctx); err != nil {
+	p.stream, err = c.Bench(ctx)
+	if err != nil {
 		return err
 	}
 	defer p.stream.CloseRequest()
@@ -111,7 +112,8 @@ func (s *Service) Measure(ctx context.Context, req *overlaydv1.MeasureRequest) (
 	select {
 	case x.jobs <- func(ctx context.Context, p *pair) {
 		defer close(finished)
-		if res, err = p.measure(ctx, req); ctx.Err() != nil {
+		res, err = p.measure(ctx, req)
+		if ctx.Err() != nil {
 			res, err = nil, ended
 		}
 	}:

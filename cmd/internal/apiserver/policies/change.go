@@ -89,10 +89,12 @@ func (s *Service) ApplyPolicies(ctx context.Context, req *overlaydv1.ApplyPolici
 	}
 	for _, p := range file.Policies {
 		change := &overlaydv1.PolicyChange{Network: file.Network, Name: p.Name, Action: "unchanged"}
-		if res.Changes = append(res.Changes, change); stored[p.Name] == p.Spec {
+		res.Changes = append(res.Changes, change)
+		if stored[p.Name] == p.Spec {
 			continue
 		}
-		if change.Action = "replaced"; stored[p.Name] == "" {
+		change.Action = "replaced"
+		if stored[p.Name] == "" {
 			change.Action = "created"
 		}
 		set.Put = append(set.Put, &statev1.Policy{Network: file.Network, Name: p.Name, Spec: p.Spec})

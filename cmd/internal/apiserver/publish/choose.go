@@ -60,7 +60,8 @@ func (c *chooser) choose(p *vtep.Published, among portspec.Range) error {
 	}
 	for range c.ephemeral.Len() {
 		port := c.ephemeral.First + uint16(c.next%c.ephemeral.Len())
-		if c.next++; !c.reserved[port] && c.take(p, port) {
+		c.next++
+		if !c.reserved[port] && c.take(p, port) {
 			return nil
 		}
 	}

@@ -15,7 +15,8 @@ import (
 func Add(ports []vtep.Published, specs []string, others []vtep.Published) (all []vtep.Published, origin []int, err error) {
 	parsed, count := make([]portspec.Spec, len(specs)), len(ports)
 	for i, text := range specs {
-		if parsed[i], err = portspec.Parse(text); err != nil {
+		parsed[i], err = portspec.Parse(text)
+		if err != nil {
 			return nil, nil, api.Errorf(api.Invalid, fmt.Sprintf("publish[%d]", i), "%w", err)
 		}
 		count += parsed[i].Endpoint.Len()
@@ -74,7 +75,8 @@ func Remove(ports []vtep.Published, specs []string) ([]vtep.Published, error) {
 				}
 			}
 		}
-		switch remove(s.Address); {
+		remove(s.Address)
+		switch {
 		case !s.Address.IsValid():
 			remove(netip.IPv4Unspecified())
 			remove(netip.IPv6Unspecified())

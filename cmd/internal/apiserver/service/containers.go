@@ -127,7 +127,8 @@ func (c Containers) leaseBy(ctx context.Context, req ipam.Request, network strin
 		// The managers have just come back. The address may belong to an exited container that the local replica did
 		// not show. Retry here, because Docker does not.
 		c.agent.IPAM.LeaderIsBack()
-		if leaderless, err = c.agent.IPAM.Leaderless(ctx); err == nil { // also refreshes the replica
+		leaderless, err = c.agent.IPAM.Leaderless(ctx)
+		if err == nil { // also refreshes the replica
 			e, err = c.lease(ctx, req, network, ips, mac, leaderless)
 		}
 	}

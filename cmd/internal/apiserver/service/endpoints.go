@@ -210,7 +210,8 @@ func (s *Service) UpdateEndpoint(ctx context.Context, req *overlaydv1.UpdateEndp
 	}
 	undo := func() error { return nil }
 	if len(req.Publish)+len(req.Unpublish) > 0 {
-		if undo, err = s.republish(ctx, e, req); err != nil {
+		undo, err = s.republish(ctx, e, req)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -219,7 +220,8 @@ func (s *Service) UpdateEndpoint(ctx context.Context, req *overlaydv1.UpdateEndp
 		if err != nil {
 			return nil, errors.Join(convert.APIError(err), undo())
 		}
-		if e = res.Endpoint; s.agent.CatchUp(ctx) != nil {
+		e = res.Endpoint
+		if s.agent.CatchUp(ctx) != nil {
 			s.log.Debug("an endpoint is changed, but this host has not followed yet", "endpoint", e.Id)
 		}
 	}
@@ -493,7 +495,8 @@ func (s *Service) ListEndpoints(ctx context.Context, req *overlaydv1.ListEndpoin
 	}
 	var all []*statev1.Endpoint
 	for _, e := range s.cp.Tables().Endpoints(network, node) {
-		if e = s.agent.Table.Local(e); e != nil {
+		e = s.agent.Table.Local(e)
+		if e != nil {
 			all = append(all, e)
 		}
 	}
@@ -535,7 +538,8 @@ func (s *Service) RemoveEndpoint(ctx context.Context, req *overlaydv1.RemoveEndp
 	}
 	gone := false
 	if !leaderless {
-		if gone, err = s.gateways.finish(ctx, s.cp, n.Id, e.Node); err != nil {
+		gone, err = s.gateways.finish(ctx, s.cp, n.Id, e.Node)
+		if err != nil {
 			s.log.Debug("cannot remove a gateway interface now; its host will release it", "network", n.Name, "error", err)
 		}
 	}

@@ -72,7 +72,8 @@ func (s *Service) findOn(n *statev1.Network, name string) (out []*statev1.Endpoi
 	case ip.IsValid():
 		return nil
 	default:
-		if out = containersNamed(t, n, name); len(out) > 0 {
+		out = containersNamed(t, n, name)
+		if len(out) > 0 {
 			return out
 		}
 	}

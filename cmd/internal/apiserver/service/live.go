@@ -17,7 +17,8 @@ func (s *Service) Live(ctx context.Context) *overlaydv1.GetLiveResponse {
 	out.Nodes, out.Networks = s.showNodes(ctx), s.showNetworks()
 	here := s.agent.Attached()
 	for _, e := range s.cp.Tables().Endpoints("", "") {
-		if e = s.agent.Table.Local(e); e != nil && !endpoint.Idle(e) {
+		e = s.agent.Table.Local(e)
+		if e != nil && !endpoint.Idle(e) {
 			out.Endpoints = append(out.Endpoints, s.showEndpoint(e, here))
 		}
 	}

@@ -188,12 +188,14 @@ func (s *Service) UpdateNode(ctx context.Context, req *overlaydv1.UpdateNodeRequ
 	}
 	end := func(bool) {}
 	if len(req.Advertise) > 0 {
-		if end, err = s.readdress(u, n.Name, req); err != nil {
+		end, err = s.readdress(u, n.Name, req)
+		if err != nil {
 			return nil, err
 		}
 	}
 	res, err := s.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_UpdateNode{UpdateNode: u}})
-	if end(err == nil); err != nil {
+	end(err == nil)
+	if err != nil {
 		return nil, convert.APIError(err)
 	}
 	return &overlaydv1.UpdateNodeResponse{Node: s.show(res.Node, s.raft(ctx, raftTime))}, nil
@@ -224,7 +226,8 @@ func (s *Service) readdress(u *statev1.UpdateNode, name string, req *overlaydv1.
 		s.agent.SelfChanged.Notify()
 	}
 	// Store this before the managers know, or Addresses would revert it.
-	if err = p.begin(); err == nil {
+	err = p.begin()
+	if err == nil {
 		err = s.cp.SetChoice(p.choice)
 	}
 	if err == nil {

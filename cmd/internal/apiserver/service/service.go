@@ -144,7 +144,8 @@ func (s *Service) options(name string, req uplink.Request) (o controlplane.Optio
 	if err != nil {
 		return o, nil, err
 	}
-	if self, _ = s.cp.Self(); self == "" { // a member keeps its underlay when it is readmitted
+	self, _ = s.cp.Self()
+	if self == "" { // a member keeps its underlay when it is readmitted
 		if err := p.begin(); err != nil {
 			p.end(false)
 			return o, nil, err

@@ -123,7 +123,8 @@ func (c *List) replace(from, to string, generated ...string) error {
 
 // own returns the plugin of a type, which it adds at the head of the chain if there is none, and whether it has no settings yet.
 func (c *List) own(kind string) (plugin map[string]any, fresh bool) {
-	if plugin = c.plugin(kind); plugin == nil {
+	plugin = c.plugin(kind)
+	if plugin == nil {
 		plugin = map[string]any{"type": kind}
 		c.plugins = slices.Insert(c.plugins, 0, plugin)
 	}
@@ -139,7 +140,8 @@ func (c *List) set(object map[string]any, key string, value any) {
 		}
 		c.Warnings = append(c.Warnings, fmt.Sprintf("%q: %s was %s", key, asJSON(old), change))
 	}
-	if object[key] = value; value == nil {
+	object[key] = value
+	if value == nil {
 		delete(object, key)
 	}
 }

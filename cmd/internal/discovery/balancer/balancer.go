@@ -146,7 +146,8 @@ func (b *Balancer) update() error {
 		if old := before[id]; old != nil && reflect.DeepEqual(old.Services, s.Services) {
 			s = old // an unchanged pointer does not wake the sidecars
 		}
-		if b.specs[id] = s; gateway {
+		b.specs[id] = s
+		if gateway {
 			onHost[n.Vni] = &s.Services
 		}
 		for _, r := range records {

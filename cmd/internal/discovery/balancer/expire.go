@@ -27,7 +27,8 @@ func (e expiry) due(now time.Time, all []catalog.Service) (ids []string) {
 		if s.Swarm != "" || len(s.Replicas) > 0 {
 			continue
 		}
-		if e[s.ID] = cmp.Or(before[s.ID], now); now.Sub(e[s.ID]) >= keepUnused {
+		e[s.ID] = cmp.Or(before[s.ID], now)
+		if now.Sub(e[s.ID]) >= keepUnused {
 			ids = append(ids, s.ID)
 		}
 	}

@@ -64,7 +64,8 @@ func (t *task) apply(want balance.Task) error {
 			})
 		})
 	}
-	if err = cmp.Or(err, routeErr); err == nil && problem != nil {
+	err = cmp.Or(err, routeErr)
+	if err == nil && problem != nil {
 		return ipv6Error{problem}
 	}
 	return err
@@ -99,7 +100,8 @@ func (t *task) setRelays(want *balance.Task, six netip.Addr) (problem error) {
 			err = fmt.Errorf("overlayd relays at most %d ports of a task", mostRelays)
 		case t.relays[key] == nil:
 			var r *relay.Relay
-			if r, err = relay.Start(protocolName(p.Protocol), six, t.dialer(p.Protocol, netip.AddrPortFrom(four, p.Target)), t.flows); err == nil {
+			r, err = relay.Start(protocolName(p.Protocol), six, t.dialer(p.Protocol, netip.AddrPortFrom(four, p.Target)), t.flows)
+			if err == nil {
 				t.relays[key] = r
 			}
 		}

@@ -175,7 +175,8 @@ func Ports(n *statev1.Network, services []Service, before map[balance.Target]bal
 			if _, taken := before[t]; n.Encrypted || started || taken && len(p.Members) > 0 {
 				out[t] = p
 			}
-			if t.IPv6 = true; s.Ipv6 {
+			t.IPv6 = true
+			if s.Ipv6 {
 				out[t] = six
 			}
 		}

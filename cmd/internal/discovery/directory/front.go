@@ -135,10 +135,12 @@ func (f *front) open() (err error) {
 	// The loopback device of a new container may still be down.
 	config := net.ListenConfig{Control: setOptions([3]int{unix.SOL_IP, unix.IP_FREEBIND, 1}, [3]int{unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, frontBuffer})}
 	config.SetMultipathTCP(false)
-	if f.udp, err = listen(config.ListenPacket, "udp4"); err != nil {
+	f.udp, err = listen(config.ListenPacket, "udp4")
+	if err != nil {
 		return err
 	}
-	if f.tcp, err = listen(config.Listen, "tcp4"); err != nil {
+	f.tcp, err = listen(config.Listen, "tcp4")
+	if err != nil {
 		return err
 	}
 	table, err := nft.Open(nftables.TableFamilyINet, frontTable)
@@ -159,7 +161,8 @@ func (f *front) open() (err error) {
 // listen binds frontPort, or any port if the container uses that one.
 func listen[T any](bind func(context.Context, string, string) (T, error), protocol string) (socket T, err error) {
 	for _, port := range []uint16{frontPort, 0} {
-		if socket, err = bind(context.Background(), protocol, netip.AddrPortFrom(embedded.Addr(), port).String()); err == nil {
+		socket, err = bind(context.Background(), protocol, netip.AddrPortFrom(embedded.Addr(), port).String())
+		if err == nil {
 			break
 		}
 	}
@@ -190,7 +193,8 @@ func redirect(udp, tcp int) *nft.Ruleset {
 }
 
 func (f *front) Apply(spec frontSpec) (err error) {
-	if f.spec.Store(&spec); f.server == nil {
+	f.spec.Store(&spec)
+	if f.server == nil {
 		f.server, err = names.Serve(f.udp, f.tcp, f, f.servers.forwarder)
 	}
 	return err

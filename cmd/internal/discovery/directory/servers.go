@@ -186,7 +186,8 @@ func (s *Servers) SetClients(records []*endpoint.Record) {
 			resolvers[r.NetNS] = append(resolvers[r.NetNS], a)
 		}
 	}
-	if s.clients.Store(all); s.Fronts != nil {
+	s.clients.Store(all)
+	if s.Fronts != nil {
 		s.Fronts.set.Update(fronts)
 	}
 	s.files.Set(resolvers, s.forwarder.Search())

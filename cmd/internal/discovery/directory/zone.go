@@ -59,7 +59,8 @@ func (z zone) lookup(from netip.Addr, name string) (out []netip.Addr, service bo
 	for _, n := range z.networks(from) {
 		for _, short := range slices.Compact([]string{withoutNetwork(name, n), name}) {
 			out = z.service(from, n, short)
-			if service = len(out) > 0; !service {
+			service = len(out) > 0
+			if !service {
 				out = z.containers(n, short)
 			}
 			if len(out) == 0 {
@@ -112,7 +113,8 @@ func (z zone) staleTasks(from netip.Addr, name string, answer []netip.Addr) (out
 				continue
 			}
 			found, wanted := z.catalog.TaskAt(n.Id, a)
-			if ofTasks = ofTasks || found; found && !wanted {
+			ofTasks = ofTasks || found
+			if found && !wanted {
 				out = append(out, a)
 			} else if !found && z.replica.EndpointByIP(n.Id, a) == nil {
 				unknown = append(unknown, a)
@@ -178,7 +180,8 @@ func (z zone) Name(from, address netip.Addr) (name string, inside bool) {
 		if container := strings.ToLower(e.GetContainer().GetName()); slices.Contains(e.GetAliases(), container) {
 			name = container
 		}
-		if name = cmp.Or(e.GetName(), e.GetService().GetName(), name); name != "" {
+		name = cmp.Or(e.GetName(), e.GetService().GetName(), name)
+		if name != "" {
 			return name + "." + n.Name, true
 		}
 		return "", true
@@ -200,7 +203,8 @@ func (z zone) MayForward(from netip.Addr) bool {
 	may := false
 	for _, id := range clients.permitted[z.network] {
 		if convert.Contains(convert.Prefixes(z.replica.Endpoint(id).GetAllowAddresses()), from) {
-			if may = z.hasEgress(clients.byEndpoint[id]); !may {
+			may = z.hasEgress(clients.byEndpoint[id])
+			if !may {
 				break
 			}
 		}

@@ -134,7 +134,8 @@ func (m *Monitor) record(node string, err error) State {
 		*h = history{reached: true}
 		return Up
 	}
-	if h.missed, h.refused = h.missed+1, h.refused-1; errors.Is(err, syscall.ECONNREFUSED) {
+	h.missed, h.refused = h.missed+1, h.refused-1
+	if errors.Is(err, syscall.ECONNREFUSED) {
 		h.refused = misses
 	}
 	switch alive, known := m.gossiped(node); {

@@ -181,7 +181,8 @@ func (v *visit[T]) enter(key Key, open func(Key, *link.Namespace) (Worker[T], er
 	if key.Cookie == 0 || ns.ID() == key.Cookie {
 		err = ns.Do(func() (err error) { v.worker, err = open(key, ns); return err })
 	}
-	if v.ns = ns; v.worker == nil {
+	v.ns = ns
+	if v.worker == nil {
 		return errors.Join(err, ns.Close())
 	}
 	return nil

@@ -75,7 +75,8 @@ func (t *Tally) Count(now time.Time, address netip.Addr, name string, o Outcome,
 	case Failed:
 		c.Failed = 1
 	case Unanswered:
-		if c.Unanswered = 1; lost {
+		c.Unanswered = 1
+		if lost {
 			c.Lost = 1
 		}
 	}
@@ -88,8 +89,10 @@ func (t *Tally) Count(now time.Time, address netip.Addr, name string, o Outcome,
 	}
 	slot.add(c)
 	s.total.add(c)
-	if s.last = now; o != Answered {
-		if s.names[maphash.String(t.seed, name)] = now; len(s.names) > maxNames {
+	s.last = now
+	if o != Answered {
+		s.names[maphash.String(t.seed, name)] = now
+		if len(s.names) > maxNames {
 			delete(s.names, oldest(s.names, func(at time.Time) time.Time { return at }))
 		}
 	}

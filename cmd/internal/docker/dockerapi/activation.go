@@ -24,7 +24,8 @@ func (a *activation) stopped() bool {
 	if target, err := os.Readlink(a.fd); err == nil && target == a.listener {
 		return false
 	}
-	if a.listener = listenerAt(a.socket); a.listener == "" {
+	a.listener = listenerAt(a.socket)
+	if a.listener == "" {
 		return false
 	}
 	systemd := false

@@ -36,7 +36,8 @@ func (d Driver) tables() *state.Replica { return d.networks.Cluster.Tables() }
 
 // Connect also prepares the container's first connection: the MSS clamp, and from Docker 28 on its services and DNS.
 func (d Driver) Connect(ctx context.Context, id, device, netns string) (netip.Addr, error) {
-	if d.reconnect.Notify(); d.tables().Network(d.networks.Agent.Provisional.Endpoint(id).GetNetwork()).GetWayOut() {
+	d.reconnect.Notify()
+	if d.tables().Network(d.networks.Agent.Provisional.Endpoint(id).GetNetwork()).GetWayOut() {
 		d.networks.Clamp()
 	}
 	resolver, err := d.Containers.Connect(ctx, id, device, netns)
@@ -70,7 +71,8 @@ func (d Driver) AcceptNetwork(ctx context.Context, n *dockerapi.Network) error {
 	if d.tables().Rules() < convert.ServiceRules {
 		return errUpgrade
 	}
-	if d.reconnect.Notify(); n.Options[dockerapi.StackOption] != "" {
+	d.reconnect.Notify()
+	if n.Options[dockerapi.StackOption] != "" {
 		if id, _ := d.await(ctx, n.ID); id != "" {
 			return nil
 		}
@@ -102,7 +104,8 @@ func (d Driver) await(ctx context.Context, id string) (network string, err error
 	loop.Until(ctx, 20*time.Millisecond, func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if network = CreatedFrom(d.tables().Networks(), id).GetId(); network == "" && p.assigned[id].at.After(start) {
+		network = CreatedFrom(d.tables().Networks(), id).GetId()
+		if network == "" && p.assigned[id].at.After(start) {
 			err = p.assigned[id].err
 		}
 		return network != "" || err != nil

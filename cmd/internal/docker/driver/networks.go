@@ -110,7 +110,8 @@ func (p *Networks) Adopt(ctx context.Context, n *dockerapi.Network, swarm string
 	if err != nil {
 		return err
 	}
-	if create.Docker, err = originOf(n, swarm); err != nil {
+	create.Docker, err = originOf(n, swarm)
+	if err != nil {
 		return err
 	}
 	t := p.Cluster.Tables()

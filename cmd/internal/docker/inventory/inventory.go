@@ -95,7 +95,8 @@ func (v *Inventory) refresh(ctx context.Context) error {
 	ids, start := v.dirty, time.Now()
 	all := ids[""] || !start.Before(v.resyncAt)
 	v.dirty = map[string]bool{}
-	if delete(ids, ""); all {
+	delete(ids, "")
+	if all {
 		maps.DeleteFunc(v.stopping, func(_ string, since time.Time) bool { return start.Sub(since) > stopTime })
 		used := map[string]bool{}
 		for id, c := range v.running {
@@ -154,7 +155,8 @@ func (v *Inventory) read(ctx context.Context, id string) error {
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.running[id] = c; !d.State.Running {
+	v.running[id] = c
+	if !d.State.Running {
 		delete(v.running, id)
 	}
 	v.changed()

@@ -61,7 +61,8 @@ func (l *Labels) OfImages(ctx context.Context, ids []string) (map[string]map[str
 		l.mu.Unlock()
 		if !known {
 			var err error
-			if labels, err = imageLabels(ctx, l.engine, id); err != nil {
+			labels, err = imageLabels(ctx, l.engine, id)
+			if err != nil {
 				failed = fmt.Errorf("reading the labels of image %s for network policy: %w", id, err)
 				continue
 			}

@@ -127,7 +127,8 @@ func (h history) next(p *Plan) (group []Step, err error) {
 		if s.move != nil {
 			key[2] = s.move.to.Name
 		}
-		if h[key]++; h[key] > 1 && s.edit != nil && !s.waits {
+		h[key]++
+		if h[key] > 1 && s.edit != nil && !s.waits {
 			return nil, fmt.Errorf("something else has changed the networks or labels of %s back: pause deployments and other migrations", s.Name)
 		} else if h[key] > mostWaits && s.Action != Check {
 			return nil, fmt.Errorf("the step \"%s %s\" does not last: check `docker service ps` and `docker network ls`", s.Action, s.Name)
@@ -150,7 +151,8 @@ func (m *Migration) runGroup(ctx context.Context, steps []Step) error {
 			return errs[i]
 		})
 	}
-	if _ = g.Wait(); ctx.Err() != nil {
+	_ = g.Wait()
+	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	return errors.Join(errs...)

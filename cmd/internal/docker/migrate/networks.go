@@ -65,7 +65,8 @@ func (p *planner) chooseMoves() {
 	for _, n := range all {
 		other := originalName(&n)
 		if !p.Rollback {
-			if other = twinName(n.Name); n.Driver != overlayDriver || n.Ingress {
+			other = twinName(n.Name)
+			if n.Driver != overlayDriver || n.Ingress {
 				continue
 			}
 		}
@@ -112,7 +113,8 @@ func counterpart(n *dockerapi.Network, name string, rollback bool) dockerapi.Net
 		Labels: map[string]string{}, Options: portableOptions(n),
 	}
 	maps.Copy(out.Labels, n.Labels) // the stack's label makes `docker stack deploy` accept it
-	if delete(out.Labels, originalLabel); !rollback {
+	delete(out.Labels, originalLabel)
+	if !rollback {
 		out.Driver, out.Labels[originalLabel] = dockerapi.StackDriver, n.Name
 	}
 	return out
@@ -162,7 +164,8 @@ func (p *planner) assignSubnet(m *move) {
 		if len(pool) == 0 {
 			pool = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
 		}
-		if subnet = lastFree(pool, length, taken); !subnet.IsValid() {
+		subnet = lastFree(pool, length, taken)
+		if !subnet.IsValid() {
 			p.refuse("the Swarm's address pool has no free /%d for %s: give one with --subnet %s=CIDR", length, m.to.Name, m.from.Name)
 			return
 		}

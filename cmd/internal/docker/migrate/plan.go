@@ -249,7 +249,8 @@ func (p *planner) chooseCanary(steps []Step) {
 	for i, step := range steps {
 		risk, s := 0, step.service
 		for _, bad := range []bool{!step.waits, s.replicas() == 0, s.interrupted(), len(s.Spec.EndpointSpec.Ports) > 0, s.Spec.update().Order == stopFirst} {
-			if risk *= 2; bad {
+			risk *= 2
+			if bad {
 				risk++
 			}
 		}

@@ -105,7 +105,8 @@ func (p *planner) replace(s *spec, d document) {
 	for _, m := range p.moves {
 		list := d.attachments()
 		if i := slices.IndexFunc(list, func(at any) bool { return targetOf(at) == m.from.ID }); i >= 0 {
-			if list[i].(map[string]any)["Target"] = m.to.ID; s.on(m.to.ID) {
+			list[i].(map[string]any)["Target"] = m.to.ID
+			if s.on(m.to.ID) {
 				list = slices.Delete(list, i, i+1)
 			}
 			p.setAttachments(s, d, list)

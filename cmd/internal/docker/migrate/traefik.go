@@ -109,7 +109,8 @@ func (p *planner) routedOver(s *spec) (id string, configured bool) {
 			}
 		}
 	}
-	if slices.Sort(own); len(slices.Compact(own)) == 1 {
+	slices.Sort(own)
+	if len(slices.Compact(own)) == 1 {
 		return own[0], false
 	}
 	return "", false

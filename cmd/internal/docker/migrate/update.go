@@ -25,7 +25,8 @@ func (m *Migration) update(ctx context.Context, step *Step) error {
 	}
 	before, after, err := m.write(ctx, step.service.ID, step.edit, step.moved != nil)
 	if err == nil && step.moved != nil {
-		if err = m.converge(ctx, step.service.ID, step.edit, step.moved); err != nil && !dockerapi.IsNotFound(err) && ctx.Err() == nil {
+		err = m.converge(ctx, step.service.ID, step.edit, step.moved)
+		if err != nil && !dockerapi.IsNotFound(err) && ctx.Err() == nil {
 			return fmt.Errorf("the service %s did not converge, because %w; %s", step.Name, err, m.undo(ctx, before, after))
 		}
 	}
@@ -69,7 +70,8 @@ func (m *Migration) write(ctx context.Context, id string, e edit, resume bool) (
 	end := time.Now().Add(m.Timeout)
 	loop.Until(ctx, pollEvery, func() bool {
 		before = new(service)
-		if err = m.Docker.Get(ctx, "/services/"+id, before); err != nil {
+		err = m.Docker.Get(ctx, "/services/"+id, before)
+		if err != nil {
 			return true
 		}
 		if d, changed := e.apply(&before.Spec); changed || resume && before.paused() {
@@ -77,7 +79,8 @@ func (m *Migration) write(ctx context.Context, id string, e edit, resume bool) (
 		}
 		return !dockerapi.IsOutOfSequence(err) || time.Now().After(end)
 	})
-	if after = new(service); err == nil {
+	after = new(service)
+	if err == nil {
 		err = m.Docker.Get(ctx, "/services/"+id, after)
 	}
 	return before, after, err
@@ -100,7 +103,8 @@ func (m *Migration) converge(ctx context.Context, id string, e edit, moved func(
 	if !loop.Until(ctx, pollEvery, func() bool {
 		var s *service
 		final := false
-		if s, err = m.readService(ctx, id); err == nil { // other errors may end with an election
+		s, err = m.readService(ctx, id)
+		if err == nil { // other errors may end with an election
 			if n := s.count(func(t *task) bool { return t.serving() && moved(t) }); n > best {
 				best, progressed = n, time.Now()
 			}
@@ -141,7 +145,8 @@ func (m *Migration) undo(ctx context.Context, before, after *service) string {
 	advice := "see `docker service ps --no-trunc " + name + "`"
 	restored := false
 	restore := func(s *spec, d document) {
-		if restored = bytes.Equal(s.raw, after.Spec.raw) && !bytes.Equal(s.raw, before.Spec.raw); restored {
+		restored = bytes.Equal(s.raw, after.Spec.raw) && !bytes.Equal(s.raw, before.Spec.raw)
+		if restored {
 			clear(d)
 			maps.Copy(d, before.Spec.document())
 		}

@@ -92,7 +92,8 @@ func (c change) applyRoute() error {
 		return out
 	}
 	want := c.route
-	if want.MTU = c.size; want.Dst.Addr().Is6() { // its routes of one metric keep the order of their creation
+	want.MTU = c.size
+	if want.Dst.Addr().Is6() { // its routes of one metric keep the order of their creation
 		want.Metric = max(1, want.Metric-1)
 	}
 	var err error

@@ -102,7 +102,8 @@ func planRoutes(i facts.Interface, limit int) (out []change) {
 				c.route, original = o, true
 			}
 		}
-		if c.size = limit; r.Dst.Addr().Is6() && limit > 0 {
+		c.size = limit
+		if r.Dst.Addr().Is6() && limit > 0 {
 			c.size = max(limit, minIPv6)
 		}
 		if !original || min(i.MTU, cmp.Or(c.route.MTU, i.MTU)) <= c.size {

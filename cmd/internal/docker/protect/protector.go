@@ -126,7 +126,8 @@ func (p *Protector) Run(ctx context.Context) {
 func (p *Protector) repeat(ctx context.Context) {
 	defer p.health.Forget("pass")
 	watching, err := link.WatchLinked(p.Log, p.wake.Notify)
-	if p.health.Set(failing, "watch", err); err == nil {
+	p.health.Set(failing, "watch", err)
+	if err == nil {
 		defer watching.Close()
 	}
 	var failed time.Time

@@ -58,7 +58,8 @@ func Plan(s *Snapshot) *Changes {
 		case s.stale(n):
 			c.Remove = append(c.Remove, n)
 		default:
-			if kept[n.Name] = n.Driver; n.Driver == s.Driver {
+			kept[n.Name] = n.Driver
+			if n.Driver == s.Driver {
 				present[n.Labels[label]] = true
 			}
 		}

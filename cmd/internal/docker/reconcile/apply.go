@@ -152,7 +152,8 @@ func (a *applier) raiseFor(ctx context.Context, all []*statev1.SetService) {
 
 func (a *applier) applyEngine(ctx context.Context, s *snapshot, c *engineChanges) {
 	a.Agent.RuntimeRestarted() // the engine answers only after its own cleanup, which misses the tasks of a Swarm
-	if a.adopted.Remember(s.networks, s.engine.networks); s.engine.egress {
+	a.adopted.Remember(s.networks, s.engine.networks)
+	if s.engine.egress {
 		a.adopted.Clamp()
 	}
 	c.published.Apply(ctx, a.Engine, a.Agent.Health, a.Log)
@@ -220,10 +221,12 @@ func (a *applier) report(ctx context.Context, all ...report) (failed error) {
 		soon, cancel := context.WithTimeout(ctx, reportTime)
 		err := a.update(soon, x)
 		late := soon.Err() != nil
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			continue
 		}
-		if failed = errors.Join(failed, fmt.Errorf("container %s: %w", cmp.Or(x.container.GetName(), x.id), err)); late {
+		failed = errors.Join(failed, fmt.Errorf("container %s: %w", cmp.Or(x.container.GetName(), x.id), err))
+		if late {
 			break
 		}
 	}
@@ -245,7 +248,8 @@ func (a *applier) forget(ctx context.Context, ids []string) error {
 		if err == nil {
 			err = a.Agent.IPAM.Delete(soon, id)
 		}
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			return err
 		}
 	}
@@ -269,7 +273,8 @@ func (a *applier) attach(ctx context.Context, n *statev1.Network, x attachment) 
 	if err := a.Agent.CatchUp(ctx); err != nil { // its service may give it an IPv6 address
 		return err
 	}
-	if a.Agent.Balance(ctx, x.netns); x.container.Unready {
+	a.Agent.Balance(ctx, x.netns)
+	if x.container.Unready {
 		return nil
 	}
 	return a.report(ctx, report{x.id, nil, x.container})

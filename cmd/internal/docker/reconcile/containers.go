@@ -30,7 +30,8 @@ func planNames(s *snapshot, c *changes) {
 		var at inventory.Attachment
 		want := proto.CloneOf(e.Container)
 		if i := slices.IndexFunc(x.Networks, func(at inventory.Attachment) bool { return slices.Contains(e.Ips, at.IP.String()) }); i >= 0 {
-			if at = x.Networks[i]; !planIdentity(s.host, r, &x, &at, c) {
+			at = x.Networks[i]
+			if !planIdentity(s.host, r, &x, &at, c) {
 				continue
 			}
 			want = describe(&x, at.Services, e.Container)

@@ -96,7 +96,8 @@ func identityOf(x *inventory.Container, at *inventory.Attachment, image map[stri
 		}
 	}
 	var err error
-	if out.Policy, err = policyfile.FromLabels(x.Labels, inherited); err != nil {
+	out.Policy, err = policyfile.FromLabels(x.Labels, inherited)
+	if err != nil {
 		out.Problem = fmt.Sprintf("container %s: %v", x.Name, err)
 	}
 	return out

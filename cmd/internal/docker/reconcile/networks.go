@@ -25,7 +25,8 @@ func planEngineNetworks(s *snapshot, c *changes) {
 		default:
 			c.engine.reserve = append(c.engine.reserve, convert.IPv4Subnet(n))
 			needed, err := needsCopy(s, n)
-			if c.conflicts.add(networksCheck, "the Docker network "+n.Docker.Name, err); needed {
+			c.conflicts.add(networksCheck, "the Docker network "+n.Docker.Name, err)
+			if needed {
 				c.engine.copy = append(c.engine.copy, n)
 			}
 		}
@@ -68,7 +69,8 @@ func planSwarmNetworks(s *snapshot, c *changes) {
 		return
 	}
 	for _, n := range w.networks {
-		if listed[n.ID] = true; n.Driver == dockerapi.StackDriver && len(n.Subnets()) > 0 && driver.CreatedFrom(s.networks, n.ID) == nil {
+		listed[n.ID] = true
+		if n.Driver == dockerapi.StackDriver && len(n.Subnets()) > 0 && driver.CreatedFrom(s.networks, n.ID) == nil {
 			c.adopt = append(c.adopt, adoption{n, w.id})
 		}
 	}

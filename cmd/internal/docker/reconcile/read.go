@@ -85,7 +85,8 @@ func (r *Reconciler) readEngine(ctx context.Context, p *pass) error {
 
 // readSwarm reads the engine's role, and on a manager the Swarm's lists.
 func (r *Reconciler) readSwarm(ctx context.Context, p *pass) (err error) {
-	if p.role, err = r.readRole(ctx); err != nil || !p.role.ControlAvailable {
+	p.role, err = r.readRole(ctx)
+	if err != nil || !p.role.ControlAvailable {
 		return err
 	}
 	t, lists := r.Cluster.Tables(), &r.lists
@@ -94,7 +95,8 @@ func (r *Reconciler) readSwarm(ctx context.Context, p *pass) (err error) {
 	if p.due || len(changing) > mostPolled {
 		lists.dirty.Store(true)
 	}
-	if p.partial = w.now.Before(lists.rested) || !lists.dirty.Swap(false); !p.partial {
+	p.partial = w.now.Before(lists.rested) || !lists.dirty.Swap(false)
+	if !p.partial {
 		for node, alive := range r.Cluster.Alive() {
 			w.dead[node] = !alive
 		}
@@ -126,7 +128,8 @@ func (r *Reconciler) readRole(ctx context.Context) (dockerapi.Swarm, error) {
 	if err != nil {
 		return now, errNoEngine
 	}
-	if r.role.Store(&now); now.LocalNodeState != old.LocalNodeState || now.ControlAvailable != old.ControlAvailable || now.Cluster.ID != old.Cluster.ID {
+	r.role.Store(&now)
+	if now.LocalNodeState != old.LocalNodeState || now.ControlAvailable != old.ControlAvailable || now.Cluster.ID != old.Cluster.ID {
 		r.lists.history = nil
 		r.lists.dirty.Store(true)
 		r.engine.Notify()

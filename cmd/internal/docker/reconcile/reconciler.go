@@ -207,7 +207,8 @@ func (r *Reconciler) repeat(ctx context.Context, s scope) {
 					r.Agent.Health.Set(c, s.check.Name, errors.New(agent.FirstOf(strings.Split(failed[c].Error(), "\n"), 3)))
 				}
 			}
-			if due = time.Now().Add(resyncEvery); read && len(failed) == 0 {
+			due = time.Now().Add(resyncEvery)
+			if read && len(failed) == 0 {
 				retry.Reset()
 			} else {
 				due = time.Now().Add(retry.Fail(time.Now()))
@@ -234,7 +235,8 @@ func (r *Reconciler) reconcile(ctx context.Context, s scope, p *pass) (_ failure
 	}
 	c := plan(&p.snapshot)
 	if p.swarm != nil && p.swarm.allTasks {
-		if r.lists.doubts = c.doubts; c.recheck {
+		r.lists.doubts = c.doubts
+		if c.recheck {
 			r.lists.dirty.Store(true)
 			p.poll = true
 		}

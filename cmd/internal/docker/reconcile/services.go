@@ -116,7 +116,8 @@ func planServices(s *snapshot, c *changes) {
 	for _, set := range want {
 		k := key{set.Network, set.Service.Name}
 		old, taken := have[k], foreign(k)
-		if delete(have, k); taken {
+		delete(have, k)
+		if taken {
 			c.conflicts.add(servicesCheck, "service "+k.name, errors.New("another Swarm runs a service of this name on the same network: rename one"))
 			continue
 		}
@@ -190,7 +191,8 @@ func wantedRecords(s *snapshot, c *changes) (out []*statev1.SetService) {
 			c.labelled = append(c.labelled, strings.ToLower(x.Spec.Name))
 		}
 		for _, set := range records {
-			if set.Network = cmp.Or(set.Network, ingress.GetId()); set.Network == "" {
+			set.Network = cmp.Or(set.Network, ingress.GetId())
+			if set.Network == "" {
 				c.createIngress = true
 				c.encryptIngress = dockerapi.EncryptsIngress(s.swarm.networks)
 			} else {
@@ -219,7 +221,8 @@ func (w *swarmState) draining(old []string, replicas []*statev1.Endpoint) (out [
 		default:
 			drains = served || !w.handsOver(t)
 		}
-		if changed = changed || drains != was; drains {
+		changed = changed || drains != was
+		if drains {
 			out = append(out, id)
 		}
 	}
@@ -272,7 +275,8 @@ func planLeftovers(s *snapshot, c *changes, covered map[string]bool) {
 		}
 		// Neither can be undone. An old list may lack a wanted task, but never has it as unwanted.
 		if (evict || withdraw) && !listed {
-			if c.doubts[e.Id] = cmp.Or(w.doubts[e.Id], w.now); w.now.Sub(c.doubts[e.Id]) < confirmTime {
+			c.doubts[e.Id] = cmp.Or(w.doubts[e.Id], w.now)
+			if w.now.Sub(c.doubts[e.Id]) < confirmTime {
 				c.recheck = true
 				continue
 			}
@@ -344,7 +348,8 @@ func balancedNetworks(known []*statev1.Network, there []dockerapi.Network) map[s
 // aliasesOf returns the aliases that the cluster can store, as it stores them. Docker's DNS server answers for the others.
 func aliasesOf(given []string) (out []string) {
 	for _, name := range given {
-		if name = strings.ToLower(name); state.IsAlias(name) && !slices.Contains(out, name) && len(out) < inventory.MostNames {
+		name = strings.ToLower(name)
+		if state.IsAlias(name) && !slices.Contains(out, name) && len(out) < inventory.MostNames {
 			out = append(out, name)
 		}
 	}

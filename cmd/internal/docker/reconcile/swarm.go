@@ -66,7 +66,8 @@ func (r *swarmReader) list(ctx context.Context, w *swarmState, balanced bool) (e
 	defer func() { r.rested = time.Now().Add(min(max(pollEvery, restFactor*time.Since(w.now)), longestRest)) }()
 	r.services, w.doubts, r.doubts = nil, r.doubts, nil // a failed list confirms nothing
 	if balanced || slices.ContainsFunc(w.endpoints, func(e *statev1.Endpoint) bool { return e.Service != nil || e.Container.GetTask() != "" }) {
-		if err = r.engine.Get(ctx, "/services", &w.services); err != nil {
+		err = r.engine.Get(ctx, "/services", &w.services)
+		if err != nil {
 			w.services = nil
 		} else {
 			w.tasks, err = r.engine.Tasks(ctx)
@@ -92,7 +93,8 @@ func (r *swarmReader) list(ctx context.Context, w *swarmState, balanced bool) (e
 		}
 	}
 	r.services, r.history = w.services, r.history.next(w)
-	if w.history = r.history; err != nil {
+	w.history = r.history
+	if err != nil {
 		return fmt.Errorf("the engine does not list the services and tasks of its Swarm: %w: see the log of dockerd", err)
 	}
 	return nil
@@ -107,7 +109,8 @@ func (r *swarmReader) lacks(ctx context.Context, id string) bool {
 
 // poll adds the tasks of some services to w.
 func (r *swarmReader) poll(ctx context.Context, w *swarmState, services []string) (err error) {
-	if w.tasks, err = r.engine.Tasks(ctx, services...); err != nil {
+	w.tasks, err = r.engine.Tasks(ctx, services...)
+	if err != nil {
 		return errNoEngine
 	}
 	r.history = r.history.next(w)
@@ -134,7 +137,8 @@ func (h history) next(w *swarmState) history {
 			continue
 		}
 		past := h[id]
-		if past.listed, past.unwanted = past.listed || listed, cmp.Or(past.unwanted, w.now); t.Wanted() {
+		past.listed, past.unwanted = past.listed || listed, cmp.Or(past.unwanted, w.now)
+		if t.Wanted() {
 			past.unwanted = time.Time{}
 		}
 		out[id] = past

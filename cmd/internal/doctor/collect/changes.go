@@ -15,7 +15,8 @@ func markChanging(before, after []*facts.Namespace) {
 	}
 	for _, n := range before {
 		l := later[n.Inode]
-		if n.Changing = l == nil || !maps.Equal(configuration(n), configuration(l)); l != nil {
+		n.Changing = l == nil || !maps.Equal(configuration(n), configuration(l))
+		if l != nil {
 			n.Neighbors, n.FDB = l.Neighbors, l.FDB // the probes have made the kernel resolve addresses
 		}
 		// A bridge's address changes with its ports. The rules compare it with neighbour entries, so both must be of one time.

@@ -42,7 +42,8 @@ func Quick() (*facts.Snapshot, error) {
 // Details adds to a quick snapshot what names a cause and its fix: the firewall, and the host's configuration files.
 func Details(s *facts.Snapshot) {
 	var err error
-	switch s.Host.Firewall, err = firewall.Read(nil); {
+	s.Host.Firewall, err = firewall.Read(nil)
+	switch {
 	case errors.Is(err, os.ErrPermission):
 		s.Skip("Left out without root: firewall and NAT rules, MSS clamps, containers, the VXLAN devices of a Swarm, who fills the conntrack table, and probes by TCP.")
 	case err != nil:
@@ -88,7 +89,8 @@ func Full(ctx context.Context, o Options) (*facts.Snapshot, error) {
 	work.Go(func() { s.OneWay = oneWayFlows() })
 	work.Go(func() { readFirewalls(inner) })
 	loop.Sleep(ctx, window-time.Since(begin))
-	if work.Wait(); swarmErr != nil {
+	work.Wait()
+	if swarmErr != nil {
 		s.Skip("Left out: the addresses of a Swarm, because Docker does not answer: %v.", swarmErr)
 	}
 	s.Evidence = losses.End(ctx)

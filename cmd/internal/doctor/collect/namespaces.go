@@ -23,7 +23,8 @@ const netnsDir = "/run/netns"
 // Namespaces returns the host's namespace, and those of its containers and of the bridges between them. It reads their
 // firewalls too. Without root, inner is empty.
 func Namespaces(ctx context.Context, o Options) (host *facts.Namespace, inner []*facts.Namespace, err error) {
-	if host, inner, err = Scan(o); err == nil {
+	host, inner, err = Scan(o)
+	if err == nil {
 		NameContainers(ctx, o, inner)
 		readFirewalls(append([]*facts.Namespace{host}, inner...))
 	}
@@ -205,7 +206,8 @@ func uplinksOf(host *facts.Namespace) map[int]bool {
 	}
 	for _, l := range host.Links {
 		if v := l.VXLAN; v != nil {
-			if out[v.Lower] = true; host.Owner(v.Local) != nil {
+			out[v.Lower] = true
+			if host.Owner(v.Local) != nil {
 				out[host.Owner(v.Local).Index] = true
 			}
 		}

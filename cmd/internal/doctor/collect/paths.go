@@ -24,7 +24,8 @@ type Target struct {
 func Resolve(ctx context.Context, text string) (Target, error) {
 	host, port := strings.Trim(text, "[]"), uint64(0)
 	if h, p, err := net.SplitHostPort(text); err == nil {
-		if port, err = strconv.ParseUint(p, 10, 16); err != nil || port == 0 {
+		port, err = strconv.ParseUint(p, 10, 16)
+		if err != nil || port == 0 {
 			return Target{}, fmt.Errorf("%s has no port from 1 to 65535: write HOST or HOST:PORT", printable.Quote(text))
 		}
 		host = h
@@ -45,7 +46,8 @@ func Paths(ctx context.Context, targets []Target) []facts.Path {
 	all, wide := make([]facts.Path, len(targets)), len(targets) <= fewSearches
 	for i, t := range targets {
 		p := &all[i]
-		if p.Name, p.Address, p.Remote = t.Name, t.At.Addr(), *lookup(nil, t.At.Addr(), 0); p.NoRoute == "" {
+		p.Name, p.Address, p.Remote = t.Name, t.At.Addr(), *lookup(nil, t.At.Addr(), 0)
+		if p.NoRoute == "" {
 			probing.Go(func() {
 				if m := answered(ctx, t.At); m != nil {
 					p.Answers, p.Carries = true, m.search(ctx, p.Address, p.Route.MTU, wide)
@@ -65,12 +67,14 @@ func Narrowest(ctx context.Context, targets []Target, limit int) (narrowest fact
 		paths, ways := make([]facts.Path, len(batch)), make([]*method, len(batch))
 		for i, t := range batch {
 			p := &paths[i]
-			if p.Name, p.Address, p.Remote = t.Name, t.At.Addr(), *lookup(nil, t.At.Addr(), 0); p.NoRoute != "" {
+			p.Name, p.Address, p.Remote = t.Name, t.At.Addr(), *lookup(nil, t.At.Addr(), 0)
+			if p.NoRoute != "" {
 				continue
 			}
 			probing.Go(func() {
 				size := min(limit, p.Route.MTU)
-				if ways[i] = answered(ctx, t.At); ways[i] != nil && ways[i].try(p.Address, size) == nil {
+				ways[i] = answered(ctx, t.At)
+				if ways[i] != nil && ways[i].try(p.Address, size) == nil {
 					p.Carries.Size = size
 				}
 			})

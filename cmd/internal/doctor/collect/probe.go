@@ -100,7 +100,8 @@ func exchange(kind, protocol int, to netip.AddrPort, payload []byte, isAnswer fu
 // echo needs CAP_NET_RAW, or a group in net.ipv4.ping_group_range.
 func echo(to netip.Addr, size int) (err error) {
 	b, protocol := make([]byte, size-ipLen(to)), unix.IPPROTO_ICMP
-	if b[0] = header.ICMPEcho; to.Is6() {
+	b[0] = header.ICMPEcho
+	if to.Is6() {
 		b[0], protocol = header.ICMPv6Echo, unix.IPPROTO_ICMPV6
 	}
 	binary.BigEndian.PutUint64(b[4:], rand.Uint64())
@@ -155,11 +156,13 @@ func (m method) try(to netip.Addr, size int) (err error) {
 		select {
 		case <-next.C:
 			go func() { results <- m.send(to, size) }()
-			if sent++; sent < copies {
+			sent++
+			if sent < copies {
 				next.Reset(gap)
 			}
 		case err = <-results:
-			if failed++; err == nil || errors.Is(err, unix.EMSGSIZE) {
+			failed++
+			if err == nil || errors.Is(err, unix.EMSGSIZE) {
 				return err
 			}
 		}

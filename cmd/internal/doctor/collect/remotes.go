@@ -33,7 +33,8 @@ func lookup(locals []netip.Addr, to netip.Addr, port uint16) *facts.Remote {
 	} else {
 		r.Route, err = route.Lookup(route.Flow{Dst: to, Port: port})
 	}
-	if r.Route.MTU = min(r.Route.MTU, header.MaxIPPacket); err != nil {
+	r.Route.MTU = min(r.Route.MTU, header.MaxIPPacket)
+	if err != nil {
 		r.NoRoute = err.Error()
 	} else if routes, _ := netlink.RouteGetWithOptions(to.AsSlice(), &netlink.RouteGetOptions{SrcAddr: r.Route.Src.AsSlice()}); len(routes) > 0 {
 		r.Hop = cmp.Or(address(routes[0].Gw), to)
@@ -93,7 +94,8 @@ func probeRemotes(ctx context.Context, s *facts.Snapshot) map[netip.Addr]*facts.
 				r.Refused = slices.DeleteFunc(ports[to], func(port uint16) bool { return !refuses(netip.AddrPortFrom(to, port)) })
 			})
 			ping := methods(0)[0]
-			if r.Answers = ping.try(to, smallest) == nil; r.Answers && ping.try(to, r.Route.MTU) != nil && searches.Add(1) <= fewSearches {
+			r.Answers = ping.try(to, smallest) == nil
+			if r.Answers && ping.try(to, r.Route.MTU) != nil && searches.Add(1) <= fewSearches {
 				if m := ping.search(ctx, to, r.Route.MTU, true); m.Size < r.Route.MTU {
 					r.Carries = m
 				}

@@ -169,7 +169,8 @@ func pingAny(from *facts.Namespace, addresses []netip.Addr) (err error) {
 		})
 	}
 	for range tries {
-		if err = <-results; err == nil {
+		err = <-results
+		if err == nil {
 			break
 		}
 	}

@@ -57,7 +57,8 @@ func (r *reader) file(path string) string {
 
 // read leaves out what it cannot read. The host's reading includes the counters of the machine.
 func (r *reader) read(host bool) reading {
-	if clear(r.values); r.values == nil {
+	clear(r.values)
+	if r.values == nil {
 		r.values = map[string]uint64{}
 	}
 	v, out := r.values, reading{}
@@ -113,7 +114,8 @@ func parseRows(text string, into map[string]uint64) {
 		values, _ = strings.CutPrefix(values, group+": ")
 		for name := range strings.SplitSeq(names, " ") {
 			var value string
-			if value, values, _ = strings.Cut(values, " "); value != "0" {
+			value, values, _ = strings.Cut(values, " ")
+			if value != "0" {
 				if n, err := strconv.ParseUint(value, 10, 64); err == nil {
 					into[group+name] = n
 				}

@@ -121,7 +121,8 @@ func (m *Monitor) close() {
 func (m *Monitor) drain() (fresh []kerneldrops.Drop) {
 	if m.tracer == nil && m.untraced == "" {
 		var err error
-		if m.tracer, err = kerneldrops.Open(kerneldrops.Filter{SkipHarmless: true}); err != nil {
+		m.tracer, err = kerneldrops.Open(kerneldrops.Filter{SkipHarmless: true})
+		if err != nil {
 			m.untraced = err.Error()
 		}
 	}
@@ -143,7 +144,8 @@ func (m *Monitor) predates(d *kerneldrops.Drop) bool { return d.Last.Before(m.cr
 
 func (m *Monitor) report(bursts []Burst, over time.Duration) {
 	for _, b := range bursts {
-		if b.Over = over; m.cfg.OnBurst != nil {
+		b.Over = over
+		if m.cfg.OnBurst != nil {
 			m.cfg.OnBurst(b)
 		}
 	}
@@ -200,7 +202,8 @@ func visit(namespaces []Namespace, f func(ns Namespace, created time.Time)) (wor
 			}
 			var st unix.Stat_t
 			entered := unix.Fstat(fd, &st) == nil && st.Ino == ns.Inode && unix.Setns(fd, unix.CLONE_NEWNET) == nil
-			if unix.Close(fd); entered {
+			unix.Close(fd)
+			if entered {
 				f(ns, creation(&st))
 			}
 		}

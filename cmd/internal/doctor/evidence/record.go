@@ -56,7 +56,8 @@ func (t *tally) advance(now reading, at time.Time) reading {
 		if !known {
 			r = facts.Rise{Counter: c, Since: t.at}
 		}
-		if r.Recent, r.Until = r.Recent.Plus(share), at; t.rises == nil {
+		r.Recent, r.Until = r.Recent.Plus(share), at
+		if t.rises == nil {
 			t.rises = map[facts.Counter]facts.Rise{}
 		}
 		t.rises[c] = r

@@ -54,13 +54,15 @@ func parseSocket(m []byte, tcp bool) (s socket, ok bool) {
 		return netip.AddrPortFrom(a, binary.BigEndian.Uint16(m[port:]))
 	}
 	s.Socket = facts.Socket{Inode: word(m, 68), TCP: tcp, Local: end(4, 8), Queued: int(word(m, 56)), Limit: int(word(m, 60))}
-	if s.remote, s.state = end(6, 24), int(m[1]); m[2] == retransmitTimer {
+	s.remote, s.state = end(6, 24), int(m[1])
+	if m[2] == retransmitTimer {
 		s.tries = int(m[3])
 	}
 	for kind, value := range attributes(m, messageLen) {
 		switch kind {
 		case attrMemory:
-			if s.Drops = uint64(word(value, 4*unix.SK_MEMINFO_DROPS)); !tcp {
+			s.Drops = uint64(word(value, 4*unix.SK_MEMINFO_DROPS))
+			if !tcp {
 				s.Limit = int(word(value, 4*unix.SK_MEMINFO_RCVBUF))
 			}
 		case attrInfo:

@@ -152,7 +152,8 @@ func socketCounts(sockstat string) (tcp, timeWait, udp int) {
 
 // way looks up the route of a packet that arrived on a device, or that is sent here if ingress is 0.
 func (in *inspector) way(from, to netip.Addr, ingress int) *facts.Way {
-	if in.lookups++; in.lookups > maxLookups {
+	in.lookups++
+	if in.lookups > maxLookups {
 		return nil
 	}
 	if ingress == loopback {

@@ -70,7 +70,8 @@ func stalls(all []socket) []stall {
 		if i, found := slices.BinarySearch(g.Ports, at.port); !found && len(g.Ports) < maxStallPorts {
 			g.Ports = slices.Insert(g.Ports, i, at.port)
 		}
-		switch g.Tries = max(g.Tries, s.tries); {
+		g.Tries = max(g.Tries, s.tries)
+		switch {
 		case opening:
 			g.Opening++
 		case stuck:
@@ -161,7 +162,8 @@ func crowded(all []socket, first, last uint16) (out []portUse) {
 			u = &portUse{PortUse: facts.PortUse{Remote: at.remote, Range: int(last-first) + 1}}
 			uses[at] = u
 		}
-		if u.Used, u.inode = u.Used+1, cmp.Or(u.inode, s.Inode); s.TCP && s.state == unix.BPF_TCP_TIME_WAIT {
+		u.Used, u.inode = u.Used+1, cmp.Or(u.inode, s.Inode)
+		if s.TCP && s.state == unix.BPF_TCP_TIME_WAIT {
 			u.TimeWait++
 		}
 	}

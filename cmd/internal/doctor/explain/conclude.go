@@ -61,7 +61,8 @@ func (e *evidence) conclude(out *overlaydv1.ExplainResponse) {
 		predicted.Observed, predicted.KernelReason = true, loss.KernelReason
 		predicted.Reason += fmt.Sprintf("; a real one was then lost on %s, at %s: %s", loss.Node, loss.Place, loss.Decision)
 	case loss != nil:
-		if out.Steps = before(out.Steps, loss, out.Arrived); slices.Contains(out.Steps, predicted) {
+		out.Steps = before(out.Steps, loss, out.Arrived)
+		if slices.Contains(out.Steps, predicted) {
 			overrule()
 		}
 		end(loss)

@@ -56,7 +56,8 @@ func (w *walk) cross(ctx context.Context, host Host, d *vtep.Departure) {
 	}
 	heard := err == nil && res.HeardAgo >= 0 && time.Duration(res.HeardAgo)*time.Millisecond <= time.Since(begin)
 	protocol, carried := d.Stack.Request.Packet.Protocol, underlay(&path, heard, err == nil, d.Sealed)
-	switch w.silent = err != nil; {
+	w.silent = err != nil
+	switch {
 	case carried.Check == "path" && carried.Outcome == api.OutcomeWarns && protocol != header.ProtoUDP: // there is no way back
 		carried.Outcome = api.OutcomeDrops
 	case carried.Outcome == api.OutcomePasses && !probesReturn:
@@ -86,7 +87,8 @@ func (w *walk) cross(ctx context.Context, host Host, d *vtep.Departure) {
 	for _, s := range res.Steps {
 		s.Node = w.peerName(peer) // do not trust the name that the peer reports
 	}
-	if w.steps = append(w.steps, res.Steps...); !res.Connection {
+	w.steps = append(w.steps, res.Steps...)
+	if !res.Connection {
 		w.unchecked = append(w.unchecked, olderRelease(w.peerName(peer)))
 	} else if res.Reply != nil {
 		w.here(w.place(w.from), w.returns(host, res.Reply, protocol))
@@ -162,7 +164,8 @@ func (x *Explainer) Arrives(_ context.Context, req *peerv1.ArriveRequest) (*peer
 			steps, d = receive(host, network, id, a, false)
 			verdict.At("", x.container(to), steps...)
 		}
-		if res.Steps = append(res.Steps, steps...); d != nil && d.Outgoing != nil {
+		res.Steps = append(res.Steps, steps...)
+		if d != nil && d.Outgoing != nil {
 			res.Reply = &peerv1.ArriveRequest{Source: d.Source.String(), Datagram: d.Outgoing, Sealed: d.Sealed}
 		}
 	}

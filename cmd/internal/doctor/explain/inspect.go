@@ -57,7 +57,8 @@ func (x *Explainer) Inspect(ctx context.Context) (out []*overlaydv1.Finding) {
 			suspects = append(suspects, e)
 		}
 	}
-	if slices.SortFunc(suspects, byTitle); len(suspects) == 0 || !loop.Sleep(ctx, gracePeriod) {
+	slices.SortFunc(suspects, byTitle)
+	if len(suspects) == 0 || !loop.Sleep(ctx, gracePeriod) {
 		return nil
 	}
 	for _, e := range suspects {

@@ -44,7 +44,8 @@ func (w *walk) pass(ctx context.Context, host Host, device string, p vtep.Packet
 			return
 		}
 	}
-	if w.here("this host", w.podPolicy(r, p)...); w.over() {
+	w.here("this host", w.podPolicy(r, p)...)
+	if w.over() {
 		return
 	}
 	switch {
@@ -61,13 +62,15 @@ func (w *walk) pass(ctx context.Context, host Host, device string, p vtep.Packet
 		step(notRouted(r.NoWay, p.Dst))
 		return
 	}
-	if w.here("this host", verdict.Filtered(r.Stack.Handshake, nil, verdict.OnHost)...); w.over() {
+	w.here("this host", verdict.Filtered(r.Stack.Handshake, nil, verdict.OnHost)...)
+	if w.over() {
 		if len(r.Obstacles) > 0 {
 			w.steps[len(w.steps)-1] = verdict.Amend(verdict.Last(w.steps), cause.StepForwardRule, cause.Args{"obstacle": r.Obstacles[0]})
 		}
 		return
 	}
-	if w.here("this host", w.diverted(device, p, r)...); w.over() {
+	w.here("this host", w.diverted(device, p, r)...)
+	if w.over() {
 		return
 	}
 	if r.Way.Here {
@@ -130,7 +133,8 @@ func (w *walk) pass(ctx context.Context, host Host, device string, p vtep.Packet
 	if err == nil && way.Device == r.Way.Device {
 		out.Reason = way.String() + "; " + out.Reason
 	}
-	if step(out); w.aside && !r.Own {
+	step(out)
+	if w.aside && !r.Own {
 		step(verdict.Unknown(cause.StepNotMasqueraded, cause.Args{"source": p.Src}))
 	}
 	w.unchecked = append(w.unchecked, fmt.Sprintf("the way from %s to %v, and the server there", w.self(), p.Dst))
@@ -285,7 +289,8 @@ func (w *walk) hand(host Host, to *statev1.Endpoint, packet []byte, routed bool)
 		return
 	}
 	if p, err := vtep.ParsePacket(packet); err == nil {
-		if w.here(w.place(to), w.containerPolicy(to, policy.Ingress, p)...); w.over() {
+		w.here(w.place(to), w.containerPolicy(to, policy.Ingress, p)...)
+		if w.over() {
 			return
 		}
 	}
@@ -295,7 +300,8 @@ func (w *walk) hand(host Host, to *statev1.Endpoint, packet []byte, routed bool)
 		return
 	}
 	steps, reply := receive(host, network, id, &a, routed)
-	if w.here(place, steps...); reply != nil {
+	w.here(place, steps...)
+	if reply != nil {
 		w.here(place, verdict.Passes("answer", "the reply comes back", ""))
 	}
 }

@@ -26,10 +26,12 @@ import (
 func (x *Explainer) resolvePods(ctx context.Context, req *overlaydv1.ExplainRequest) (_ *overlaydv1.ExplainRequest, to pods.Match, err error) {
 	req = proto.CloneOf(req)
 	for _, text := range []*string{&req.From, &req.To} {
-		if to = (pods.Match{}); slices.ContainsFunc(x.find(*text), func(e *statev1.Endpoint) bool { return e.Node != "" }) {
+		to = (pods.Match{})
+		if slices.ContainsFunc(x.find(*text), func(e *statev1.Endpoint) bool { return e.Node != "" }) {
 			continue
 		}
-		if to, err = x.Pods.Find(ctx, *text); err != nil {
+		to, err = x.Pods.Find(ctx, *text)
+		if err != nil {
 			return nil, to, err
 		}
 		if to.Pod != nil {
@@ -64,7 +66,8 @@ func (x *Explainer) toClusterIP(ctx context.Context, req *overlaydv1.ExplainRequ
 		one := attempt{req: proto.CloneOf(req), from: from, to: x.backend(b)}
 		if clusterIP.IsValid() { // clients of a headless Service connect to the pods
 			one.service = netip.AddrPortFrom(clusterIP, uint16(req.Port)).String()
-			if one.req.Port = b.Ports[servicePort(req)]; one.req.Port == 0 {
+			one.req.Port = b.Ports[servicePort(req)]
+			if one.req.Port == 0 {
 				continue
 			}
 		}
@@ -162,7 +165,8 @@ func (x *Explainer) receivePod(host Host, pod *statev1.Endpoint, a *vtep.Arrival
 	case r.NoWay != nil:
 		steps = append(steps, notRouted(r.NoWay, a.Packet.Dst))
 	default:
-		if steps = x.podPolicy(r, a.Packet); !verdict.Ended(steps) {
+		steps = x.podPolicy(r, a.Packet)
+		if !verdict.Ended(steps) {
 			steps = append(steps, verdict.Filtered(r.Stack.Handshake, nil, verdict.OnHost)...)
 		}
 	}
@@ -170,7 +174,8 @@ func (x *Explainer) receivePod(host Host, pod *statev1.Endpoint, a *vtep.Arrival
 		return steps, nil
 	}
 	inside, d := receive(host, network, id, a, true)
-	if steps = append(steps, verdict.At("", x.container(pod), inside...)...); d == nil {
+	steps = append(steps, verdict.At("", x.container(pod), inside...)...)
+	if d == nil {
 		return steps, nil
 	}
 	_, id, _ = x.Directory.InVTEP(&statev1.Endpoint{Id: pods.HostID(pod), Network: pod.Network})

@@ -61,7 +61,8 @@ func (w *walk) send(ctx context.Context, host Host, netns string, p vtep.Packet,
 			out.Sightings[0].Drop = "its kernel: " + e.failed.Error()
 		}
 	}
-	if out.Sightings = append(out.Sightings, e.far.GetSightings()...); e.unwatched != nil {
+	out.Sightings = append(out.Sightings, e.far.GetSightings()...)
+	if e.unwatched != nil {
 		out.Sightings = append(out.Sightings, &overlaydv1.Sighting{
 			Node: w.nodeName(w.watched().Node), Place: w.container(w.watched()), Drop: "could not watch for it: " + e.unwatched.Error(),
 		})

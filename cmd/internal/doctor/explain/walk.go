@@ -123,7 +123,8 @@ func (x *Explainer) follow(ctx context.Context, ask *peerv1.ExplainRequest) (*ov
 	w := &walk{Explainer: x, req: req, from: from, to: to, addresses: chosen, hops: ask.Hops}
 	p, host := packetOf(req, addresses{src, chosen.dst}), x.Host()
 	if service, err := netip.ParseAddrPort(ask.ServiceAddress); err == nil && host != nil {
-		if w.proxy(host, service, p); w.over() {
+		w.proxy(host, service, p)
+		if w.over() {
 			return w.response(), nil
 		}
 	}
@@ -151,7 +152,8 @@ func (x *Explainer) follow(ctx context.Context, ask *peerv1.ExplainRequest) (*ov
 	if other := x.attached(d.Sibling); other != nil { // its route leads to another of its networks
 		network, id, _ = x.Directory.InVTEP(other)
 		d, err = host.Depart(network, id, p)
-		if w.from, err = other, cmp.Or(err, x.maySend(ctx, req, other)); err != nil {
+		w.from, err = other, cmp.Or(err, x.maySend(ctx, req, other))
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -181,15 +183,18 @@ func (x *Explainer) attached(id string) *statev1.Endpoint {
 // depart traces the full path of a packet from a local container.
 func (w *walk) depart(ctx context.Context, host Host, network string, d *vtep.Departure, p vtep.Packet) {
 	place := w.container(w.from)
-	if w.here(place, leave(d, p)...); w.over() {
+	w.here(place, leave(d, p)...)
+	if w.over() {
 		w.steps[len(w.steps)-1] = nameOverlap(verdict.Last(w.steps), p.Dst)
 		return
 	}
-	if p.Src = d.Way.Src; d.Way.Here {
+	p.Src = d.Way.Src
+	if d.Way.Here {
 		w.keep(host, d, p)
 		return
 	}
-	switch w.here(place, verdict.Filtered(d.Stack.Handshake, d.Stack.Opaque, d.Container.Command)...); {
+	w.here(place, verdict.Filtered(d.Stack.Handshake, d.Stack.Opaque, d.Container.Command)...)
+	switch {
 	case w.over():
 	case len(d.Stack.Request.Targets) > 0:
 		w.here(place, translated(d.Stack.Request, d.Stack.DNAT))
@@ -207,7 +212,8 @@ func (w *walk) depart(ctx context.Context, host Host, network string, d *vtep.De
 func (w *walk) keep(host Host, d *vtep.Departure, p vtep.Packet) {
 	network, id, _ := w.Directory.InVTEP(w.from)
 	var a vtep.Arrival
-	if w.unchecked = append(w.unchecked, "its loopback device"); !convert.Overlap(w.to.Ips, w.from.Ips) && w.to.Network == w.from.Network {
+	w.unchecked = append(w.unchecked, "its loopback device")
+	if !convert.Overlap(w.to.Ips, w.from.Ips) && w.to.Network == w.from.Network {
 		w.here(w.container(w.from), duplicate(d, p.Dst))
 	} else if host.Deliver(&a, network, id, p.Bytes(0)) == nil && !a.Listens {
 		w.here(w.container(w.from), verdict.Unheard("the container", a.Stack.Request.Packet, a.Stack.Listeners))
@@ -221,11 +227,13 @@ func duplicate(d *vtep.Departure, address netip.Addr) *overlaydv1.Step {
 // carry follows a packet from the sender's port through the overlay.
 func (w *walk) carry(ctx context.Context, host Host, network string, d *vtep.Departure) {
 	if p, err := vtep.ParsePacket(d.Packet); err == nil && (d.Reason == forward.NotDropped || d.Reason == forward.DestinationLocal) {
-		if w.here("network "+network, w.containerPolicy(w.from, policy.Egress, p)...); w.over() {
+		w.here("network "+network, w.containerPolicy(w.from, policy.Egress, p)...)
+		if w.over() {
 			return
 		}
 	}
-	if w.bridged(ctx, host, network, d); !w.over() && len(d.Peers) > 0 {
+	w.bridged(ctx, host, network, d)
+	if !w.over() && len(d.Peers) > 0 {
 		w.noteSlowPath(host, network, d)
 		w.cross(ctx, host, d)
 	}
@@ -251,7 +259,8 @@ func (w *walk) bridged(ctx context.Context, host Host, network string, d *vtep.D
 		return
 	}
 	if s := w.hairpin(d, e); s != nil {
-		if step(s); w.over() {
+		step(s)
+		if w.over() {
 			return
 		}
 	}

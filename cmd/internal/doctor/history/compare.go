@@ -177,7 +177,8 @@ func (all *observations) leader(was, next *baseline, elapsed time.Duration) {
 	switch {
 	case !now.Manager:
 	case now.Leader == "":
-		if now.Leader, now.Term, next.leaderless = old.Leader, old.Term, true; was.leaderless {
+		now.Leader, now.Term, next.leaderless = old.Leader, old.Term, true
+		if was.leaderless {
 			next.unled = was.unled + elapsed
 		}
 		if next.unled >= electionTime {

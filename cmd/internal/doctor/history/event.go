@@ -126,7 +126,8 @@ func thousands(n uint64) string {
 
 // clip returns printable text of at most limit bytes.
 func clip(s string, limit int) string {
-	if s = printable.Line(s); len(s) > limit {
+	s = printable.Line(s)
+	if len(s) > limit {
 		return strings.ToValidUTF8(s[:limit-3], "") + "..."
 	}
 	return s

@@ -108,7 +108,8 @@ func (f *file) read() (contents, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return contents{}, nil
 	}
-	if f.broken = true; err != nil {
+	f.broken = true
+	if err != nil {
 		return contents{}, err
 	}
 	defer in.Close()
@@ -133,7 +134,8 @@ func (f *file) replace(data []byte) error {
 		write = durable.WriteSoon
 	}
 	err := write(f.path, durable.Bytes(data))
-	if f.broken = err != nil; err == nil {
+	f.broken = err != nil
+	if err == nil {
 		f.size, f.compact = len(data), len(data)
 	}
 	return err

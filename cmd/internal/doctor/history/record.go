@@ -109,7 +109,8 @@ func (r *record) goOn(now time.Time, p *episode, o Observation) {
 	e := p.event
 	p.last, p.seen = o, now
 	e.extend(now)
-	if e.Count += o.Count; e.End.Sub(e.saved) >= saveEvery {
+	e.Count += o.Count
+	if e.End.Sub(e.saved) >= saveEvery {
 		r.unsaved[e.ID] = e
 	}
 }
@@ -133,7 +134,8 @@ func (r *record) expire(now time.Time) {
 func (r *record) end(k key) {
 	e := r.ongoing[k].event
 	delete(r.ongoing, k)
-	if e.active--; e.active == 0 {
+	e.active--
+	if e.active == 0 {
 		e.Ongoing, r.unsaved[e.ID] = false, e
 	}
 }
@@ -191,7 +193,8 @@ func (r *record) begin(now time.Time, t topic, fresh []Observation) {
 		if e != nil {
 			e.admit(o.Subject, o.detail())
 		} else {
-			if e = singles[o.Subject]; e == nil || !e.Second {
+			e = singles[o.Subject]
+			if e == nil || !e.Second {
 				e = r.create(o)
 				e.Second, singles[o.Subject] = singles[o.Subject] != nil, e
 			}
@@ -223,7 +226,8 @@ func (r *record) create(o Observation) *event {
 
 // recur counts an occurrence that began at start.
 func (e *event) recur(start time.Time) {
-	if e.Times++; e.Times == 1 {
+	e.Times++
+	if e.Times == 1 {
 		e.Start = start
 	}
 	if start.After(e.End) {
@@ -240,7 +244,8 @@ func (e *event) admit(subject string, d detail) {
 	}
 	if !e.group.members[subject] {
 		e.group.members[subject] = true
-		if e.Total++; len(e.Subjects) < maxSubjects {
+		e.Total++
+		if len(e.Subjects) < maxSubjects {
 			e.Subjects = append(e.Subjects, subject)
 		}
 	}
@@ -249,7 +254,8 @@ func (e *event) admit(subject string, d detail) {
 // absorb replaces an event with one subject by a group.
 func (r *record) absorb(shared, e *event) {
 	shared.admit(e.Subjects[0], e.detail)
-	if shared.Count += e.Count; shared.Times == 1 && e.Start.Before(shared.Start) {
+	shared.Count += e.Count
+	if shared.Times == 1 && e.Start.Before(shared.Start) {
 		if e.Ongoing {
 			shared.Lasted += shared.Start.Sub(e.Start)
 		}
@@ -270,7 +276,8 @@ func (r *record) occur(now time.Time, e *event, o Observation) {
 		e.End = now
 		return
 	}
-	if e.extend(now); !o.Lasting && o.Over <= 0 {
+	e.extend(now)
+	if !o.Lasting && o.Over <= 0 {
 		return
 	}
 	e.Ongoing = true

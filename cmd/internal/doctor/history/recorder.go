@@ -111,7 +111,8 @@ func (r *Recorder) Run(ctx context.Context) {
 	case <-r.loaded:
 		last = r.sample(ctx, last)
 	case <-time.After(diskTime):
-		if loop.Wait(ctx, r.loaded, loop.Idle); ctx.Err() != nil {
+		loop.Wait(ctx, r.loaded, loop.Idle)
+		if ctx.Err() != nil {
 			return
 		}
 		last = r.sample(ctx, r.clocks())
@@ -160,7 +161,8 @@ func (r *Recorder) advance(last, now instant, seen []Observation) {
 		seen = append(seen, Observation{Kind: KindClock, Cause: id.With(nil), Details: cause.Args{"step": step.Abs().Round(time.Second)}})
 	}
 	r.record.observe(now.wall, append(seen, r.added...))
-	if r.added = nil; len(r.record.unsaved) > 0 {
+	r.added = nil
+	if len(r.record.unsaved) > 0 {
 		r.write.Notify()
 	}
 }
@@ -190,7 +192,8 @@ func (r *Recorder) keepFile(started time.Time) {
 		}
 		idle := f.size == 0 && r.cfg.Idle()
 		r.mu.Lock()
-		if ending = r.ending; idle || !ending && time.Now().Before(retry) {
+		ending = r.ending
+		if idle || !ending && time.Now().Before(retry) {
 			r.mu.Unlock()
 			continue
 		}
@@ -207,7 +210,8 @@ func (r *Recorder) keepFile(started time.Time) {
 		} else {
 			err = f.append(data)
 		}
-		if tracker.Set(notSaved, "", err, "file", f.path); err != nil {
+		tracker.Set(notSaved, "", err, "file", f.path)
+		if err != nil {
 			retry = time.Now().Add(writeAgain)
 			time.AfterFunc(writeAgain, r.write.Notify)
 		}

@@ -51,7 +51,8 @@ func Open(f Filter) (_ *Tracer, err error) {
 	}()
 	create := func(spec *ebpf.MapSpec) (m *ebpf.Map) {
 		if err == nil {
-			if m, err = ebpf.NewMap(spec); err == nil {
+			m, err = ebpf.NewMap(spec)
+			if err == nil {
 				t.open = append(t.open, m)
 			}
 		}

@@ -47,11 +47,13 @@ func (m *merger) culprit(k kind, all []observation) string {
 		if k.blame == ratherPeer {
 			slices.Reverse(both)
 		}
-		if nodes = append(nodes, both...); !counted[o.pair()] {
+		nodes = append(nodes, both...)
+		if !counted[o.pair()] {
 			score[o.by.Node] += 2
 			score[o.Peer] += 2
 		}
-		if counted[o.pair()] = true; k.name == Closed && o.by.Tested && o.Heard {
+		counted[o.pair()] = true
+		if k.name == Closed && o.by.Tested && o.Heard {
 			score[o.Peer] |= 1
 		}
 	}
@@ -107,7 +109,8 @@ func (m *merger) describe(k kind, node string, all []observation) *fault {
 	peers, path := List(c.peers), "the path from "
 	labelled := peers
 	if first.by.Node == node {
-		if path = "the path to "; len(c.peers) == 1 && first.Address != first.Peer {
+		path = "the path to "
+		if len(c.peers) == 1 && first.Address != first.Peer {
 			labelled += " (" + first.Address + ")"
 		}
 	}

@@ -29,7 +29,8 @@ func Reports(reports ...*peerv1.Report) []*overlaydv1.Finding {
 		m.answered[r.Node] = !slices.ContainsFunc(r.Findings, func(f *overlaydv1.Finding) bool { return f.Check == "node_silent" })
 		for _, f := range r.Findings {
 			f = proto.CloneOf(f)
-			switch f.Node = r.Node; {
+			f.Node = r.Node
+			switch {
 			case slices.Contains(roots, f.Check):
 				f.CutOff = f.Check == "not_forwarding"
 				m.causes = append(m.causes, &fault{Finding: f, kind: kind{name: Local, cutsOff: true, control: !f.CutOff}})

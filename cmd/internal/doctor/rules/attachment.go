@@ -24,7 +24,8 @@ func attachments(s *facts.Snapshot) (out []attachment) {
 	for _, c := range s.Inner {
 		for i := range c.Links {
 			a := attachment{container: c, outside: byInode[c.Links[i].Peer.Namespace], inner: &c.Links[i]}
-			if a.outer = a.outside.Link(a.inner.Peer.Index); c.Role != facts.Container || c.Changing || a.outer == nil || !a.inner.Address().IsValid() ||
+			a.outer = a.outside.Link(a.inner.Peer.Index)
+			if c.Role != facts.Container || c.Changing || a.outer == nil || !a.inner.Address().IsValid() ||
 				a.outside.Role == facts.Network || a.outside.Role == facts.Container || strings.HasPrefix(a.outer.Name, "ov") {
 				continue
 			}

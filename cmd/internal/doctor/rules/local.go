@@ -63,7 +63,8 @@ func (l *local) filter(e ends, port service) (both [2]firewall.Result) {
 	for i, p := range []firewall.Packet{{In: e.Device, Src: e.Remote, Dst: e.Local, ToLocal: true}, {Out: e.Device, Src: e.Local, Dst: e.Remote, FromLocal: true}} {
 		p.Protocol, p.SrcPort, p.DstPort = protocol, underlay.FirstPort, port.Number
 		both[i] = l.rules.Through(p, hooks[i]...)
-		if p.State = firewall.Untracked; both[i].Dropped && port.Untracked {
+		p.State = firewall.Untracked
+		if both[i].Dropped && port.Untracked {
 			both[i] = l.rules.Through(p, hooks[i]...)
 		}
 	}
@@ -198,7 +199,8 @@ func (l *local) route(e ends, addresses []netip.Addr) cause.Cause {
 	}
 	device := l.Host.Link(r.Route.Index)
 	if own := cmp.Or(e.Local, addresses[0]); r.NoRoute != "" {
-		if device = l.Host.Owner(own); device == nil {
+		device = l.Host.Owner(own)
+		if device == nil {
 			return cause.UnderlayNoAddress.With(args{"address": own})
 		}
 	}

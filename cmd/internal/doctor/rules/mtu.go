@@ -73,7 +73,8 @@ func tooWide(snapshot *facts.Snapshot, r *report) {
 		paths = append(paths, p)
 	}
 	s.narrow = narrowest(paths)
-	if s.uplink.device, s.uplink.size = s.Host.Uplink(); s.uplink.size == 0 && s.narrow != nil {
+	s.uplink.device, s.uplink.size = s.Host.Uplink()
+	if s.uplink.size == 0 && s.narrow != nil {
 		s.uplink = limit{s.narrow.Route.Device, s.narrow.Route.MTU}
 	} else if s.uplink.size == 0 && s.Daemon == nil {
 		r.note("Left out: the MTU of bridges, because the host has no default route.")

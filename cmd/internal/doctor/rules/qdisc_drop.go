@@ -26,7 +26,8 @@ func qdiscDrop(c *scene) {
 			if d.Device != r.Device {
 				continue
 			}
-			if b = append(b, d); d.Protocol != unix.IPPROTO_TCP && !c.own(d) && !c.tunnelled(d) {
+			b = append(b, d)
+			if d.Protocol != unix.IPPROTO_TCP && !c.own(d) && !c.tunnelled(d) {
 				unresponsive = append(unresponsive, d)
 			}
 		}

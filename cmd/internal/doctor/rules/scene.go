@@ -181,7 +181,8 @@ func (c *scene) rise(names ...string) (sum facts.Rise) {
 			continue
 		}
 		sum.Recent, sum.Live, sum.Before = sum.Recent.Plus(r.Recent), sum.Live.Plus(r.Live), sum.Before.Plus(r.Before)
-		if sum.Counter = r.Counter; r.Until.After(sum.Until) {
+		sum.Counter = r.Counter
+		if r.Until.After(sum.Until) {
 			sum.Until = r.Until
 		}
 		if sum.Since.IsZero() || !r.Since.IsZero() && r.Since.Before(sum.Since) {

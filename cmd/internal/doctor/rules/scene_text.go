@@ -78,12 +78,14 @@ func (c *scene) packets(b batch) string {
 	if age := c.age(b); age > liveFor {
 		text += fmt.Sprintf(" until %.0f s ago", age.Seconds())
 	}
-	if text += ", "; slices.ContainsFunc(b, func(o *facts.KernelDrop) bool {
+	text += ", "
+	if slices.ContainsFunc(b, func(o *facts.KernelDrop) bool {
 		return o.Source != d.Source || o.Destination != d.Destination || o.Port != d.Port
 	}) {
 		text += "such as "
 	}
-	if text += protocolName(d); !d.Source.IsValid() {
+	text += protocolName(d)
+	if !d.Source.IsValid() {
 		return text
 	}
 	from, to := c.address(d.Source), c.address(d.Destination)

@@ -29,7 +29,8 @@ func tooBig(c *scene) {
 		case c.own(d): // the probes of the path MTU
 			return narrow{}
 		case n.routed:
-			if n.link = c.in.Link(cmp.Or(d.Route, d.Device)); n.link == nil || d.Count < 3 || d.Last.Sub(d.First) < time.Second/2 {
+			n.link = c.in.Link(cmp.Or(d.Route, d.Device))
+			if n.link == nil || d.Count < 3 || d.Last.Sub(d.First) < time.Second/2 {
 				return narrow{}
 			}
 			return n

@@ -34,7 +34,8 @@ func udpBuffer(c *scene) {
 	}
 
 	// A full qdisc raises the same counter, and overlayd counts its own as send_no_buffer.
-	if r = c.rise("UdpSndbufErrors", "Udp6SndbufErrors"); c.rise(facts.QueueDrops).Recent.Count == 0 && c.rise(facts.DeviceCounter+"tx_dropped").Recent.Count == 0 &&
+	r = c.rise("UdpSndbufErrors", "Udp6SndbufErrors")
+	if c.rise(facts.QueueDrops).Recent.Count == 0 && c.rise(facts.DeviceCounter+"tx_dropped").Recent.Count == 0 &&
 		len(c.Drops) == 0 && !(c.host && c.Daemon != nil) {
 		c.add(c.weighRise(r, threshold{20, 0.2}, false), cause.UDPSendBuffer.With(args{"amount": c.amount(r, "datagram")}), nil)
 	}

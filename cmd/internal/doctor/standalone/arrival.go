@@ -49,7 +49,8 @@ func (h *host) arrival(ctx context.Context, src netip.Addr, to string, protocol 
 	sized := h.Datagram != nil && h.Datagram.Size > 0
 	sender := src
 	if d := h.Datagram; d != nil {
-		if sender = d.From; !observer.Owns(d.To.Addr()) {
+		sender = d.From
+		if !observer.Owns(d.To.Addr()) {
 			s := verdict.Warns(cause.StepWrongHost, cause.Args{"address": d.To.Addr()})
 			res.Steps = verdict.At(h.node, trace.HostName, s)
 		}
@@ -57,7 +58,8 @@ func (h *host) arrival(ctx context.Context, src netip.Addr, to string, protocol 
 
 	var real *trace.Track
 	if !h.Datagram.Asks() { // an injected neighbour request looks like a real one
-		if real, err = observer.Expect(flow); err != nil {
+		real, err = observer.Expect(flow)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -70,7 +72,8 @@ func (h *host) arrival(ctx context.Context, src netip.Addr, to string, protocol 
 		injected, notInjected = observer.Inject(ctx, flow, h.Datagram)
 	}
 	if real == nil {
-		if real, err = observer.Expect(flow); err != nil {
+		real, err = observer.Expect(flow)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -47,7 +47,8 @@ var errUnknown = errors.New("no container, pod, network namespace or process of 
 
 func survey(ctx context.Context, o Options) (h *host, err error) {
 	h = &host{Options: o}
-	if h.node, err = os.Hostname(); err != nil {
+	h.node, err = os.Hostname()
+	if err != nil {
 		return nil, err
 	}
 	h.own, h.inner, err = collect.Namespaces(ctx, collect.Options{Docker: o.Docker})
@@ -115,8 +116,9 @@ func (h *host) find(ctx context.Context, text string, client bool) (*end, error)
 	if !qualified && h.Docker != "" {
 		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 		defer cancel()
-		_ = dockerapi.New(h.Docker).Get(ctx, "/containers/"+url.PathEscape(text)+"/json", &c)        // the host may have no Docker
-		if c.Name = strings.TrimPrefix(c.Name, "/"); c.Name != text && (!client || len(text) < 12) { // Docker takes "db" for the start of an ID
+		_ = dockerapi.New(h.Docker).Get(ctx, "/containers/"+url.PathEscape(text)+"/json", &c) // the host may have no Docker
+		c.Name = strings.TrimPrefix(c.Name, "/")
+		if c.Name != text && (!client || len(text) < 12) { // Docker takes "db" for the start of an ID
 			c.Name = ""
 		}
 	}

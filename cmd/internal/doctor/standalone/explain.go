@@ -55,9 +55,11 @@ func Explain(ctx context.Context, req *overlaydv1.ExplainRequest, o Options) (*o
 	var name lookup
 	dst, notAddress := netip.ParseAddr(req.To)
 	if notAddress != nil {
-		switch to, err = h.find(ctx, req.To, false); {
+		to, err = h.find(ctx, req.To, false)
+		switch {
 		case err == nil:
-			if res.To, dst = h.title(to), to.addressFor(from); !dst.IsValid() {
+			res.To, dst = h.title(to), to.addressFor(from)
+			if !dst.IsValid() {
 				return nil, fmt.Errorf("to: %s has no address: attach it to a network", to.Name)
 			}
 		case errors.Is(err, errUnknown):
@@ -68,7 +70,8 @@ func Explain(ctx context.Context, req *overlaydv1.ExplainRequest, o Options) (*o
 			if _, ok := dns.IsDomainName(host); !ok {
 				return nil, fmt.Errorf("to: %s is neither a name nor an address", printable.Quote(req.To))
 			}
-			if name, err = from.resolve(ctx, host); err != nil {
+			name, err = from.resolve(ctx, host)
+			if err != nil {
 				return nil, err
 			}
 			dst = name.address
@@ -79,7 +82,8 @@ func Explain(ctx context.Context, req *overlaydv1.ExplainRequest, o Options) (*o
 			res.To += fmt.Sprintf(" (%v)", dst)
 		}
 	}
-	if dst = dst.Unmap(); dst.IsMulticast() || dst.IsUnspecified() || dst.Is6() && dst.IsLinkLocalUnicast() {
+	dst = dst.Unmap()
+	if dst.IsMulticast() || dst.IsUnspecified() || dst.Is6() && dst.IsLinkLocalUnicast() {
 		return nil, fmt.Errorf("to: explain follows packets to one routable address, and %v is none", dst)
 	} else if dst.IsValid() && from.source.IsValid() && dst.Is4() != from.source.Is4() {
 		return nil, fmt.Errorf("to: %v and %v are of different address families: give two IPv4 or two IPv6 addresses, or the client's name", from.source, dst)
@@ -147,7 +151,8 @@ func (r *run) connect(ctx context.Context, protocol uint8, to netip.AddrPort) er
 		} else if len(working) > 1 {
 			fate.End.Reason = fmt.Sprintf("%d connections reached %d backends", n, len(working))
 		}
-		if r.report(ctx, p.Flow(), fate); !passes || !fate.Arrived {
+		r.report(ctx, p.Flow(), fate)
+		if !passes || !fate.Arrived {
 			return nil
 		}
 		if r.behindProxy(ctx, p) {
@@ -201,7 +206,8 @@ func record(res *overlaydv1.ExplainResponse, f trace.Fate) {
 
 // report records the fate of a test packet, and says how to go on if it has left this host.
 func (r *run) report(ctx context.Context, test trace.Flow, f trace.Fate) {
-	if record(r.res, f); f.Exit == nil {
+	record(r.res, f)
+	if f.Exit == nil {
 		return
 	}
 	if s := r.astray(test, f); s != nil {
@@ -253,7 +259,8 @@ func (r *run) fullSize(ctx context.Context, p *trace.Probe, small trace.Fate) er
 	case err != nil:
 		return err
 	case size.Loss != nil:
-		if r.res.Steps = append(r.res.Steps, size.Loss); size.Loss.Outcome == api.OutcomeDrops {
+		r.res.Steps = append(r.res.Steps, size.Loss)
+		if size.Loss.Outcome == api.OutcomeDrops {
 			r.res.Outcome = api.OutcomeDrops
 		}
 	case size.Full == 0:
@@ -287,7 +294,8 @@ func (r *run) unresolved(ctx context.Context, name string, l lookup) error {
 			return err
 		}
 		defer p.Close()
-		if r.report(ctx, p.Flow(), fate); fate.Answered {
+		r.report(ctx, p.Flow(), fate)
+		if fate.Answered {
 			r.step(verdict.Drops(cause.StepNameServerFails, args))
 		}
 		r.res.Arrived = false

@@ -53,7 +53,8 @@ func (e *end) config(name string) string {
 	for _, path := range roots {
 		if root, err := os.OpenRoot(path); err == nil { // a container's links must not lead to the host's files
 			text, ok := read(root.OpenFile("etc/"+name, flags, 0))
-			if root.Close(); ok {
+			root.Close()
+			if ok {
 				return text
 			}
 		}
@@ -139,7 +140,8 @@ func (e *end) ask(ctx context.Context, server netip.Addr, names []string) lookup
 			l.code = cmp.Or(dns.RcodeToString[res.Rcode], "an error")
 			for _, record := range res.Answer {
 				if t := record.Header().Rrtype; t == dns.TypeA || t == dns.TypeAAAA {
-					if l.address, err = netip.ParseAddr(dns.Field(record, 1)); err == nil {
+					l.address, err = netip.ParseAddr(dns.Field(record, 1))
+					if err == nil {
 						return l
 					}
 				}

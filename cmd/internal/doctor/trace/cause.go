@@ -345,7 +345,8 @@ func (s *scene) atVTEP() *overlaydv1.Step {
 	var all []string
 	var match *vxlans.Device
 	for i, d := range k.vxlans {
-		if all = append(all, fmt.Sprintf("%s has VNI %d on port %d", d.Name, d.VNI, d.Port)); d.Port == port && (d.VNI == vni || d.VNI == 0 || d.Own) {
+		all = append(all, fmt.Sprintf("%s has VNI %d on port %d", d.Name, d.VNI, d.Port))
+		if d.Port == port && (d.VNI == vni || d.VNI == 0 || d.Own) {
 			match = &k.vxlans[i]
 		}
 	}
@@ -438,7 +439,8 @@ func (s *scene) byKernel() *overlaydv1.Step {
 // evidence returns what was observed, as clauses to append to a reason.
 func (s *scene) evidence() (text string) {
 	if d := s.drop; d != nil {
-		if text = "; the kernel reports " + d.Reason; d.Function != "" {
+		text = "; the kernel reports " + d.Reason
+		if d.Function != "" {
 			text += " in " + d.Function
 		}
 		if d.DeviceName != "" && d.DeviceName != "lo" {

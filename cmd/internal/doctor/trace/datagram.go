@@ -42,7 +42,8 @@ func ParseDatagram(text string) (*Datagram, error) {
 		key, value, _ := strings.Cut(field, "=")
 		var n uint64
 		var err error
-		switch given[key] = true; key {
+		given[key] = true
+		switch key {
 		case "from":
 			d.From, err = netip.ParseAddr(value)
 		case "to":

@@ -69,10 +69,12 @@ func (t *Track) judge(o outcome) (f Fate) {
 	}
 	f.Handover = t.handover(there)
 	last := there.last()
-	if f.Path, f.Request = t.path(there), t.flow; last != nil {
+	f.Path, f.Request = t.path(there), t.flow
+	if last != nil {
 		f.Request = last.Flow
 	}
-	if f.Answered, f.Arrived = o.answered, o.answered || len(back) > 0; f.Arrived && last.delivers() {
+	f.Answered, f.Arrived = o.answered, o.answered || len(back) > 0
+	if f.Arrived && last.delivers() {
 		f.Path = append(f.Path, t.at(last.device.place.Name, verdict.Passes("deliver", "gets it", "")))
 	}
 	switch {
@@ -302,7 +304,8 @@ func (t *Track) blame(f *Fate, s *scene, depth int) {
 	if s.seen != nil && s.seen.device.kind != "loopback" {
 		step.Reason += "; it was last seen on " + s.seen.device.name
 	}
-	if step.Reason += s.evidence(); s.drop != nil {
+	step.Reason += s.evidence()
+	if s.drop != nil {
 		step.KernelReason = s.drop.Reason
 	}
 	f.End = t.at(cmp.Or(step.Place, s.place.Name), step)
@@ -362,7 +365,8 @@ func (t *Track) cutOff(s *scene) *overlaydv1.Step {
 	}
 	d := owners[0]
 	if step := s.dead(d); step != nil {
-		if step.Place = d.place.Name; d.up && d.peer != nil {
+		step.Place = d.place.Name
+		if d.up && d.peer != nil {
 			step.Place = d.peer.place.Name
 		}
 		return step

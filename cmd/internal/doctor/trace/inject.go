@@ -30,7 +30,8 @@ func (o *Observer) entry(f Flow, d *Datagram) (outer Flow, uplink *device, err e
 	}
 	var back route
 	err = host.ns.Do(func() (err error) { back, err = lookUp(Flow{Dst: outer.Src}, nil, 0); return err })
-	if uplink = host.owner(outer.Dst.Addr()); uplink == nil && d != nil { // it is behind NAT
+	uplink = host.owner(outer.Dst.Addr())
+	if uplink == nil && d != nil { // it is behind NAT
 		outer.Dst = netip.AddrPortFrom(back.source, outer.Dst.Port())
 	}
 	if d == nil || uplink == nil || uplink.kind == "loopback" || uplink.kind == "dummy" {

@@ -225,7 +225,8 @@ func (o *Observer) read(batch []sighting, fd int, p *Place) []sighting {
 // until polls until done is true, the time is over, or ctx ends. It returns the last result of done.
 func (o *Observer) until(ctx context.Context, most time.Duration, done func() bool) bool {
 	for end := time.Now().Add(most); ; {
-		if o.poll(); done() {
+		o.poll()
+		if done() {
 			return true
 		} else if time.Now().After(end) || !loop.Sleep(ctx, 10*time.Millisecond) {
 			return false

@@ -84,7 +84,8 @@ func parseFrame(b []byte, depth int) (p packet, ok bool) {
 	case unix.ETH_P_IP, unix.ETH_P_IPV6:
 		p, ok = parseIP(body, depth)
 	case unix.ETH_P_ARP:
-		if ok = len(body) >= header.ARPLen; ok {
+		ok = len(body) >= header.ARPLen
+		if ok {
 			p.Flow = Flow{protoNeighbor, portless(body[14:18]), portless(body[24:28])}
 			if be.Uint16(body[6:]) != 1 {
 				p.kind = answering
@@ -175,7 +176,8 @@ const (
 )
 
 func (p *packet) readTCP(b []byte) {
-	if p.token = be.Uint32(b[4:]); len(b) < header.TCPMinLen {
+	p.token = be.Uint32(b[4:])
+	if len(b) < header.TCPMinLen {
 		return
 	}
 	switch flags := b[13]; {

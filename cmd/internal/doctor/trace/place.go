@@ -79,10 +79,12 @@ func (p *Place) command(line string) string {
 
 // open enters the namespace and lists its devices.
 func (p *Place) open() (err error) {
-	if p.ns, err = link.OpenNamespace(cmp.Or(p.Path, p.file())); err != nil {
+	p.ns, err = link.OpenNamespace(cmp.Or(p.Path, p.file()))
+	if err != nil {
 		return err
 	}
-	if err = p.ns.Do(p.list); err != nil {
+	err = p.ns.Do(p.list)
+	if err != nil {
 		p.ns.Close()
 	}
 	return err
@@ -104,7 +106,8 @@ func (p *Place) list() error {
 			place: p, index: a.Index, name: a.Name, kind: l.Type(), up: a.RawFlags&unix.IFF_UP != 0, carrier: a.RawFlags&unix.IFF_LOWER_UP != 0,
 			ethernet: a.EncapType == "ether", xdp: a.Xdp != nil && a.Xdp.Attached, mtu: a.MTU, peerIndex: a.ParentIndex, peerNamespace: a.NetNsID,
 		}
-		if copy(d.mac[:], a.HardwareAddr); a.RawFlags&unix.IFF_LOOPBACK != 0 {
+		copy(d.mac[:], a.HardwareAddr)
+		if a.RawFlags&unix.IFF_LOOPBACK != 0 {
 			d.kind = "loopback"
 		}
 		d.vxlan, _ = l.(*netlink.Vxlan)

@@ -48,7 +48,8 @@ func (o *Observer) Aim(path string, protocol uint8, source netip.Addr, to netip.
 	if err := from.ns.Do(func() error { p.failed = p.open(&f); return nil }); err != nil {
 		return nil, err
 	}
-	if p.Track, err = o.Expect(f); err != nil {
+	p.Track, err = o.Expect(f)
+	if err != nil {
 		p.Close()
 		return nil, err
 	}
@@ -74,7 +75,8 @@ func (p *Probe) open(f *Flow) (err error) {
 		source = r.source
 	}
 	f.Src = netip.AddrPortFrom(source, 0)
-	if p.fd, err = unix.Socket(family, kind|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, protocol); err != nil {
+	p.fd, err = unix.Socket(family, kind|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, protocol)
+	if err != nil {
 		return err
 	}
 	if f.Protocol == header.ProtoICMP {
@@ -130,7 +132,8 @@ func (p *Probe) Fire() {
 			p.failed = err
 		}
 	}
-	switch p.attempts++; {
+	p.attempts++
+	switch {
 	case p.failed != nil:
 	case p.flow.Protocol == header.ProtoICMP:
 		p.failed = p.ping(p.size)
@@ -161,7 +164,8 @@ func (p *Probe) ping(size int) error {
 	be.PutUint16(b[4:], p.flow.Src.Port())
 	be.PutUint16(b[6:], uint16(size))
 	be.PutUint16(b[8:], p.flow.Src.Port()) // NAT does not change this copy
-	if b[0] = header.ICMPv6Echo; p.flow.Dst.Addr().Is4() {
+	b[0] = header.ICMPv6Echo
+	if p.flow.Dst.Addr().Is4() {
 		b[0] = header.ICMPEcho
 		be.PutUint16(b[2:], ^checksum.Fold(checksum.Sum(b, 0)))
 	}

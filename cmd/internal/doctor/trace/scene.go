@@ -107,7 +107,8 @@ func askRoute(f Flow, in *device, mark, flags uint32) (r route, err error) {
 	dst := f.Dst.Addr()
 	req, msg := nl.NewNetlinkRequest(unix.RTM_GETROUTE, unix.NLM_F_REQUEST), &nl.RtMsg{}
 	msg.Family, msg.Dst_len = uint8(nl.GetIPFamily(dst.AsSlice())), uint8(dst.BitLen())
-	if msg.Flags = flags; dst.Is4() { // IPv6 always reports the table, and refuses that flag
+	msg.Flags = flags
+	if dst.Is4() { // IPv6 always reports the table, and refuses that flag
 		msg.Flags |= unix.RTM_F_LOOKUP_TABLE
 	}
 	req.AddData(msg)
@@ -190,12 +191,14 @@ func (s *scene) readStack(in *device, client netip.AddrPort) {
 	}
 	routeTo := func(f Flow) {
 		// With the device, the kernel also checks the source and whether it forwards. Those have messages of their own.
-		if k.route, k.noRoute = lookUp(f, in, mark); k.noRoute != nil && (in != nil && (k.rpFilter || !k.forwards || in.kind == "loopback") || s.role == reply) {
+		k.route, k.noRoute = lookUp(f, in, mark)
+		if k.noRoute != nil && (in != nil && (k.rpFilter || !k.forwards || in.kind == "loopback") || s.role == reply) {
 			k.route, k.noRoute = lookUp(Flow{Protocol: f.Protocol, Dst: f.Dst}, nil, mark)
 		}
 		k.route.out = s.place.devices[k.route.index]
 	}
-	if k.forwards = sysctl("ipv6/conf/all/forwarding") != 0; dst.Is4() && in != nil {
+	k.forwards = sysctl("ipv6/conf/all/forwarding") != 0
+	if dst.Is4() && in != nil {
 		k.forwards, k.onlyHere = sysctl("ipv4/conf", in.name, "forwarding") != 0, sysctl("ipv4/ip_forward") != 0
 	}
 	routeTo(s.flow)
@@ -204,7 +207,8 @@ func (s *scene) readStack(in *device, client netip.AddrPort) {
 		rules = new(firewall.Ruleset) // a drop then has no rule
 	}
 	p, first, before := s.filtered(), firewall.Prerouting, k.route
-	if p.In, p.FromLocal, p.ToLocal = nameOf(in), in == nil, k.route.local; in == nil {
+	p.In, p.FromLocal, p.ToLocal = nameOf(in), in == nil, k.route.local
+	if in == nil {
 		first, p.Out = firewall.Output, nameOf(k.route.out)
 	}
 	early := rules.Through(p, first)
@@ -235,7 +239,8 @@ func (s *scene) readStack(in *device, client netip.AddrPort) {
 		}
 		return early.Or(rules.Through(p, rest...))
 	}
-	if k.rules = through(p); s.drop != nil && s.drop.Conn == kerneldrops.ConnNone {
+	k.rules = through(p)
+	if s.drop != nil && s.drop.Conn == kerneldrops.ConnNone {
 		const invalid firewall.State = 1 // conntrack has not seen the other direction, or the packet has not reached conntrack
 		p.State = invalid
 		if r := through(p); r.Dropped && !k.rules.Dropped {
@@ -284,7 +289,8 @@ func (k *stackScene) readSockets(tunnel bool) {
 	if tunnel {
 		k.vxlans, _ = vxlans.List() // they only add names
 	}
-	if k.listeners, _ = holders.Listeners(f.Protocol); len(k.listeners) == 0 { // the kernel may lack sock_diag
+	k.listeners, _ = holders.Listeners(f.Protocol)
+	if len(k.listeners) == 0 { // the kernel may lack sock_diag
 		k.listens = holders.Bound(map[byte]string{header.ProtoTCP: "tcp", header.ProtoUDP: "udp"}[f.Protocol], f.Dst)
 		return
 	}

@@ -40,7 +40,8 @@ func (p *Probe) TryFullSize(ctx context.Context, to netip.Addr) (Size, error) {
 	}
 	defer ping.Close()
 	begin := time.Now()
-	if ping.Fire(); !p.observer.until(ctx, 4*pingTime, ping.over) || !ping.answered {
+	ping.Fire()
+	if !p.observer.until(ctx, 4*pingTime, ping.over) || !ping.answered {
 		return Size{}, nil
 	}
 	wait, small := pingTime+2*time.Since(begin), ipHeaderLen(to)+2*header.ICMPLen
@@ -65,9 +66,11 @@ func (p *Probe) TryFullSize(ctx context.Context, to netip.Addr) (Size, error) {
 		if full := min(ping.pathMTU(), p.segmentSize()); full != s.Full {
 			s.Full, lost = full, 0
 		}
-		switch s.Largest = round(small, s.Full); {
+		s.Largest = round(small, s.Full)
+		switch {
 		case s.Largest == s.Full:
-			if s.Loss = ping.queued(); s.Loss != nil {
+			s.Loss = ping.queued()
+			if s.Loss != nil {
 				s.Loss.Outcome = api.OutcomeWarns
 			}
 			return s, nil
@@ -80,7 +83,8 @@ func (p *Probe) TryFullSize(ctx context.Context, to netip.Addr) (Size, error) {
 			lost++
 		}
 	}
-	if s.Loss = ping.queued(); s.Loss != nil {
+	s.Loss = ping.queued()
+	if s.Loss != nil {
 		return s, nil
 	}
 	s.Largest = max(small, pathmtu.Largest(s.Full-1, func(sizes []int) int { return round(sizes...) }))
@@ -135,7 +139,8 @@ func (p *Probe) locateSize(ctx context.Context, to netip.Addr, s Size) (Size, er
 	}
 	defer large.Close()
 	large.size = s.Full
-	if large.Fire(); p.observer.until(ctx, pingTime, large.over) && large.answered {
+	large.Fire()
+	if p.observer.until(ctx, pingTime, large.over) && large.answered {
 		return Size{Full: s.Full, Largest: s.Full}, nil
 	}
 	f := large.judge(outcome{failed: large.failed})

@@ -77,7 +77,8 @@ func (t *Track) survey(l leg) *scene {
 	switch {
 	case last.outer.valid() && (!last.out || d.vxlan == nil):
 		inner := s.drop
-		if s.drop = t.outerDrop(d.place, last.outer); !last.out {
+		s.drop = t.outerDrop(d.place, last.outer)
+		if !last.out {
 			s.in(func() { s.readStack(cmp.Or(d.bridge, d), netip.AddrPort{}) })
 		}
 		for _, p := range t.observer.places { // the VXLAN device may be in another namespace
@@ -126,7 +127,8 @@ func (t *Track) surveyTunnel(inner *scene) *scene {
 	p.vni, p.outer = uint32(d.vxlan.VxlanId), Flow{header.ProtoUDP, netip.AddrPortFrom(address(d.vxlan.SrcAddr), 0), netip.AddrPortFrom(inner.tunnel.remotes[0], uint16(d.vxlan.Port))}
 	s := t.newScene(underlay, inner.role, p)
 	// Until it is routed out, the datagram belongs to the VXLAN device and its namespace.
-	if s.drop = cmp.Or(t.outerDrop(underlay, p.outer), t.outerDrop(d.place, p.outer)); s.drop != nil {
+	s.drop = cmp.Or(t.outerDrop(underlay, p.outer), t.outerDrop(d.place, p.outer))
+	if s.drop != nil {
 		s.flow.Src = netip.AddrPortFrom(s.drop.Source, s.drop.SourcePort)
 	}
 	s.in(func() { s.readStack(nil, netip.AddrPort{}) })

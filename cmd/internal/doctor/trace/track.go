@@ -77,7 +77,8 @@ func (t *Track) claim(s sighting) bool {
 		s.role = report
 	case known(s.reverse()), sameToken && s.Protocol == header.ProtoTCP && (s.kind == answering || s.kind == resetting) && !known(s.Flow),
 		t.toClient(&s):
-		if s.role = reply; s.kind == resetting {
+		s.role = reply
+		if s.kind == resetting {
 			s.role = refusal
 		} else if s.kind == following {
 			return true
@@ -107,7 +108,8 @@ func (t *Track) keep(s sighting) {
 		return
 	}
 	if s.Protocol == protoNeighbor {
-		if s.role = question; s.kind == answering {
+		s.role = question
+		if s.kind == answering {
 			s.role = answer
 		}
 		if len(t.sightings) >= maxNeighborSightings {
@@ -220,7 +222,8 @@ func (t *Track) leg(r role, about Flow) (l leg) {
 			continue
 		}
 		// It ends at the owner of its address, unless NAT or a proxy sends it on.
-		if l = append(l, s); s.delivers() && !slices.ContainsFunc(all[i:], func(o *sighting) bool { return o.Dst != s.Dst }) {
+		l = append(l, s)
+		if s.delivers() && !slices.ContainsFunc(all[i:], func(o *sighting) bool { return o.Dst != s.Dst }) {
 			break
 		}
 	}

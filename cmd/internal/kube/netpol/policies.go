@@ -19,7 +19,8 @@ import (
 func Policy(n *networkingv1.NetworkPolicy, audit bool) policy.Policy {
 	p := policy.Policy{Group: n.Namespace, Name: n.Name, Audit: audit}
 	var understood bool
-	if p.Selector, understood = selector(&n.Spec.PodSelector); !understood {
+	p.Selector, understood = selector(&n.Spec.PodSelector)
+	if !understood {
 		p.Selector = policy.Selector{}
 	}
 	if types := n.Spec.PolicyTypes; len(types) == 0 { // the default, which the API server fills in
@@ -62,7 +63,8 @@ func selector(s *metav1.LabelSelector) (out policy.Selector, ok bool) {
 		r := policy.Requirement{Key: e.Key, Not: e.Operator == metav1.LabelSelectorOpNotIn || e.Operator == metav1.LabelSelectorOpDoesNotExist}
 		switch e.Operator {
 		case metav1.LabelSelectorOpIn, metav1.LabelSelectorOpNotIn:
-			if r.Values = e.Values; len(r.Values) == 0 {
+			r.Values = e.Values
+			if len(r.Values) == 0 {
 				return out, false
 			}
 		case metav1.LabelSelectorOpExists, metav1.LabelSelectorOpDoesNotExist:
@@ -80,7 +82,8 @@ func peer(p *networkingv1.NetworkPolicyPeer) (out policy.Peer, ok bool) {
 		out.Except = convertAll(p.IPBlock.Except, block)
 		return out, ok && len(out.Except) == len(p.IPBlock.Except)
 	}
-	if out.Subjects, ok = selector(p.PodSelector); p.NamespaceSelector == nil {
+	out.Subjects, ok = selector(p.PodSelector)
+	if p.NamespaceSelector == nil {
 		return out, ok && p.PodSelector != nil
 	}
 	groups, understood := selector(p.NamespaceSelector)

@@ -114,7 +114,8 @@ func Check(ctx context.Context, in io.Reader, out io.Writer) error {
 	if err := cmp.Or(scene.Prepare(l, []string{"on"}), j.share()); err != nil {
 		return err
 	}
-	if s.Lab, err = scene.OpenLab(); err != nil {
+	s.Lab, err = scene.OpenLab()
+	if err != nil {
 		return err
 	}
 	if err := s.Resume(ctx, 0); err != nil {
@@ -141,16 +142,19 @@ func startJail(e Exam) (*jail, error) {
 		return nil, err
 	}
 	j := &jail{cmd: cmd}
-	if j.script, err = cmd.StdinPipe(); err != nil {
+	j.script, err = cmd.StdinPipe()
+	if err != nil {
 		return nil, err
 	}
 	var w *os.File
-	if j.output, w, err = os.Pipe(); err != nil {
+	j.output, w, err = os.Pipe()
+	if err != nil {
 		return nil, err
 	}
 	cmd.Stdout, cmd.Stderr = w, w
 	err = cmp.Or(w.Chmod(0o666), cmd.Start()) // `> /dev/stderr` opens the pipe again, perhaps as another user
-	if w.Close(); err != nil {
+	w.Close()
+	if err != nil {
 		return nil, fmt.Errorf("start the jail: %w: docs/labs.md says how to allow user namespaces", err)
 	}
 	if line, _ := bufio.NewReader(j.output).ReadString('\n'); line != ready {
@@ -252,7 +256,8 @@ func evaluate(ctx context.Context, s *scene.Scene) []Outcome {
 	all := outcomes(s.Lesson, "as expected")
 	for i := range all {
 		j := slices.IndexFunc(results[i], func(r scene.Result) bool { return !r.OK })
-		if all[i].OK = j < 0; j >= 0 {
+		all[i].OK = j < 0
+		if j >= 0 {
 			all[i].Expected, all[i].Saw = results[i][j].Expected, printable.Line(strings.TrimSuffix(results[i][j].Saw, scene.ResetUndoes))
 		}
 	}

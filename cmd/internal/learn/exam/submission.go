@@ -149,7 +149,8 @@ func (e Exam) Read(dir string) Submission {
 	s.Diagnosis, _ = read(diagnosisFile)
 	s.Script, s.HasScript = read(scriptFile)
 	var unknown string
-	if s.Named, unknown = parseDiagnosis(s.Diagnosis); unknown != "" && len(s.Named) < e.Faults {
+	s.Named, unknown = parseDiagnosis(s.Diagnosis)
+	if unknown != "" && len(s.Named) < e.Faults {
 		s.Notes = append(s.Notes, fmt.Sprintf("%s: %s does not begin with the name of a fault", diagnosisFile, unknown))
 	}
 	return s
@@ -220,7 +221,8 @@ func parseDiagnosis(text string) (named []string, unknown string) {
 			continue
 		}
 		for j, item := range listItems.Split(line, -1) {
-			if item = words(item); item == "" {
+			item = words(item)
+			if item == "" {
 				continue
 			}
 			k := slices.IndexFunc(known, func(name string) bool { return strings.HasPrefix(item, strings.ReplaceAll(name, "-", " ")+" ") })

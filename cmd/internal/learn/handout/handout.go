@@ -147,7 +147,8 @@ func (p parser) solution(st lesson.OutlineStep) []block {
 		if len(seen) == 0 {
 			blocks = append(blocks, p.line(heading3, "Hints"))
 		}
-		if seen[hint] = true; text[0].kind == paragraph {
+		seen[hint] = true
+		if text[0].kind == paragraph {
 			text[0].kind = item
 		}
 		blocks = append(blocks, text...)

@@ -98,7 +98,8 @@ func (p parser) literal(text string) []span { return p.styled(text, span{}) }
 func (p parser) styled(text string, style span) []span {
 	var spans []span
 	add := func(text string, value bool) {
-		if style.text, style.value = printable.Text(text), value; text != "" {
+		style.text, style.value = printable.Text(text), value
+		if text != "" {
 			spans = append(spans, style)
 		}
 	}

@@ -183,14 +183,17 @@ func (s Source) LoadWith(values Values) (*Lesson, error) {
 	if err != nil {
 		return nil, err
 	}
-	if l.Title, l.Intro, l.Outro = splitText(text); l.Title == "" {
+	l.Title, l.Intro, l.Outro = splitText(text)
+	if l.Title == "" {
 		return nil, fmt.Errorf("%s: line 1: the title is missing: begin with a line such as `# The black hole`", s.Where(textFile))
 	}
 	l.Break = Script{File: breakFile, Line: 1}
-	if l.Break.Text, err = l.expanded(breakFile); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	l.Break.Text, err = l.expanded(breakFile)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	if text, err = l.expanded(stepsFile); err != nil {
+	text, err = l.expanded(stepsFile)
+	if err != nil {
 		return nil, err
 	}
 	at, err := s.decode(stepsFile, text, l)

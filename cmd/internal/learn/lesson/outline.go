@@ -106,7 +106,8 @@ func splitOutro(outro string) (summary, reading, openTask string) {
 		}
 		if !fenced && sectionHeading.MatchString(line) {
 			heading := strings.ToLower(strings.Join(strings.Fields(line), " "))
-			if part = map[string]int{"## further reading": 1, "## open task": 2}[heading]; part > 0 {
+			part = map[string]int{"## further reading": 1, "## open task": 2}[heading]
+			if part > 0 {
 				continue
 			}
 		}

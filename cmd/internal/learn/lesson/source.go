@@ -127,7 +127,8 @@ func (s Source) Copy(dir string) error {
 		if err != nil || !info.Mode().IsRegular() || strings.HasPrefix(e.Name(), ".") {
 			return err
 		}
-		if files, size = files+1, size+info.Size(); files > maxFiles || size > maxFolder {
+		files, size = files+1, size+info.Size()
+		if files > maxFiles || size > maxFolder {
 			return fmt.Errorf("%s has more than %d files or %d MiB: keep only the lesson in its folder", s.ID(), maxFiles, maxFolder>>20)
 		}
 		f, err := s.Files.Open(name)

@@ -48,7 +48,8 @@ var blockScalar = lazyregexp.MustCompile(`: +[|>][-+\d]* *(#.*)?$`)
 // locate sets a script's source position, so that bash reports the file's line numbers.
 func (p position) locate(key string, s *Script) {
 	s.File = stepsFile
-	if s.Line, _ = p.lines.Find(p.below(key).path); s.Line > 0 && s.Line <= len(p.text) && blockScalar.MatchString(p.text[s.Line-1]) {
+	s.Line, _ = p.lines.Find(p.below(key).path)
+	if s.Line > 0 && s.Line <= len(p.text) && blockScalar.MatchString(p.text[s.Line-1]) {
 		s.Line++
 	}
 }
@@ -93,7 +94,8 @@ func (l *Lesson) complete(i int, at position) error {
 	}
 	for j := range s.Wrong {
 		key := fmt.Sprintf("wrong[%d]", j)
-		if at.locate(key+".run", &s.Wrong[j].Run); s.Wrong[j].Title == "" || s.Wrong[j].Run.Text == "" {
+		at.locate(key+".run", &s.Wrong[j].Run)
+		if s.Wrong[j].Title == "" || s.Wrong[j].Run.Text == "" {
 			err = cmp.Or(err, at.fault(key, "give it a title, and its commands under run"))
 		}
 	}
@@ -111,7 +113,8 @@ func (l *Lesson) readScenario(s *Step, at position) error {
 	if err != nil {
 		return err
 	}
-	if l.Scenarios[s.Scenario], err = testbed.Parse([]byte(text)); err != nil {
+	l.Scenarios[s.Scenario], err = testbed.Parse([]byte(text))
+	if err != nil {
 		return fmt.Errorf("%s: %w", l.Where(s.Scenario), err)
 	}
 	if l.Scenarios[s.Scenario].Story != "" {

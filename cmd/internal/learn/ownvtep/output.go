@@ -22,7 +22,8 @@ type output struct {
 func (o *output) Write(b []byte) (int, error) {
 	o.end = append(o.end, b[max(0, len(b)-tailBytes):]...)
 	o.end = o.end[max(0, len(o.end)-tailBytes):]
-	if o.total += len(b); o.total > o.limit {
+	o.total += len(b)
+	if o.total > o.limit {
 		o.flooded()
 	}
 	return len(b), nil

@@ -164,7 +164,8 @@ func locate(program Program) (string, error) {
 	if f, err := os.Open(path); err == nil {
 		defer f.Close()
 		var magic [4]byte
-		if _, _ = f.Read(magic[:]); string(magic[:2]) != "#!" && string(magic[:]) != "\x7fELF" {
+		_, _ = f.Read(magic[:])
+		if string(magic[:2]) != "#!" && string(magic[:]) != "\x7fELF" {
 			return refuse("that %s is no binary and has no #! line; compile it, or put its interpreter in front", name)
 		}
 	}

@@ -81,13 +81,16 @@ func openSite(lab *testbed.Lab) (*site, error) {
 	}
 	s.device, s.address = s.host.Device(n.Name), netip.PrefixFrom(s.host.Overlay(n.Name), n.Subnets[0].Bits())
 	var err error
-	if s.mtu, err = s.kernel.MTU(s.device); err != nil {
+	s.mtu, err = s.kernel.MTU(s.device)
+	if err != nil {
 		return nil, damaged(err)
 	}
-	if s.namespace, err = netns.GetFromName(s.host.NetNS()); err != nil {
+	s.namespace, err = netns.GetFromName(s.host.NetNS())
+	if err != nil {
 		return nil, damaged(err)
 	}
-	if s.links, err = netlink.NewHandleAt(s.namespace, unix.NETLINK_ROUTE); err != nil {
+	s.links, err = netlink.NewHandleAt(s.namespace, unix.NETLINK_ROUTE)
+	if err != nil {
 		s.namespace.Close()
 		return nil, damaged(err)
 	}
@@ -256,10 +259,12 @@ func openInjector(h *testbed.Host, device string) (injector, error) {
 		if err != nil {
 			return err
 		}
-		if fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0); err != nil {
+		fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+		if err != nil {
 			return err
 		}
-		if err = unix.Bind(fd, &unix.SockaddrLinklayer{Ifindex: link.Index}); err != nil {
+		err = unix.Bind(fd, &unix.SockaddrLinklayer{Ifindex: link.Index})
+		if err != nil {
 			unix.Close(fd)
 		}
 		return err

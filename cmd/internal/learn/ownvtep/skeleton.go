@@ -45,7 +45,8 @@ func writeSkeleton(dir, language string, solved bool) (string, error) {
 	}
 	if err == nil {
 		_, err = f.Write(text)
-		if err = errors.Join(err, f.Close()); err != nil {
+		err = errors.Join(err, f.Close())
+		if err != nil {
 			os.Remove(f.Name())
 		}
 	}

@@ -53,7 +53,8 @@ type trial struct {
 
 // run starts the program, plays the stages and cleans up.
 func (t *trial) run(ctx context.Context, lab *testbed.Lab, program Program, stages []stage) (err error) {
-	if t.site, err = openSite(lab); err != nil {
+	t.site, err = openSite(lab)
+	if err != nil {
 		return err
 	}
 	defer t.close()
@@ -63,7 +64,8 @@ func (t *trial) run(ctx context.Context, lab *testbed.Lab, program Program, stag
 		abort(ended(fmt.Sprintf("it print more than %d MiB, and stopped it", t.limits.output>>20)))
 	}}
 	sentBefore := t.packets()
-	if t.program, err = start(ctx, t.site, program, &t.output, &t.output); err != nil {
+	t.program, err = start(ctx, t.site, program, &t.output, &t.output)
+	if err != nil {
 		return err
 	}
 	defer t.program.stop()
@@ -95,7 +97,8 @@ func (t *trial) run(ctx context.Context, lab *testbed.Lab, program Program, stag
 		if p != nil {
 			host, device = p.Host, t.device
 		}
-		if t.injectors[p], err = openInjector(host, device); err != nil {
+		t.injectors[p], err = openInjector(host, device)
+		if err != nil {
 			return err
 		}
 		closers = append(closers, t.injectors[p].close)
@@ -128,7 +131,8 @@ func (t *trial) play(stages []stage) error {
 		}
 	}
 	for _, s := range stages {
-		if t.stage = s.name; s.traffic != nil {
+		t.stage = s.name
+		if s.traffic != nil {
 			if err := s.traffic(t); err != nil {
 				return err
 			}

@@ -72,7 +72,8 @@ func sample(namespace string, most int) (u usage) {
 		if link, err := os.Readlink(dir + "/ns/pid"); err != nil || link != namespace {
 			continue
 		}
-		if u.processes++; u.processes > most {
+		u.processes++
+		if u.processes > most {
 			break
 		}
 		var size, resident int

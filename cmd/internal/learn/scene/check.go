@@ -33,7 +33,8 @@ func (s *Scene) Check(ctx context.Context, step int, attempt Attempt, report fun
 		if err != nil {
 			return i, err
 		}
-		if report(r); !r.OK {
+		report(r)
+		if !r.OK {
 			return i, nil
 		}
 	}

@@ -134,11 +134,13 @@ func drawLine(up, down []int, name string) string {
 	for i, column := range all {
 		shapes := []rune("└┴┘")
 		if slices.Contains(down, column) {
-			if shapes = []rune("┌┬┐"); slices.Contains(up, column) {
+			shapes = []rune("┌┬┐")
+			if slices.Contains(up, column) {
 				shapes = []rune("├┼┤")
 			}
 		}
-		switch line[column] = shapes[1]; column {
+		line[column] = shapes[1]
+		switch column {
 		case first:
 			line[column] = shapes[0]
 		case last:

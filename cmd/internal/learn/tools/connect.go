@@ -56,7 +56,8 @@ func Connect() *cobra.Command {
 			if err := c.validate(); err != nil {
 				return err
 			}
-			if c.server, err = net.ResolveTCPAddr("tcp", args[0]); err != nil {
+			c.server, err = net.ResolveTCPAddr("tcp", args[0])
+			if err != nil {
 				return fmt.Errorf("%w: give a host and a port, such as h2:80", err)
 			}
 			return c.run(cmd.Context(), cmd.OutOrStdout())

@@ -43,7 +43,8 @@ func dissect(data []byte, first layer) Packet {
 	if d.at < d.end {
 		d.read(Payload, spec{"data", d.end - d.at, nil})
 	}
-	if d.end = len(data); d.at < d.end {
+	d.end = len(data)
+	if d.at < d.end {
 		d.read(Padding, spec{"padding", d.end - d.at, nil})
 	}
 	tunnelled := slices.ContainsFunc(d.headers, func(h Header) bool { return h.Kind == VXLAN || h.Kind == Encrypted })

@@ -104,7 +104,8 @@ func (r *recorder) read() error {
 	for _, t := range r.taps {
 		var dropped bool
 		var err error
-		if seen, dropped, err = t.drain(seen); err != nil {
+		seen, dropped, err = t.drain(seen)
+		if err != nil {
 			return err
 		}
 		overflowed[t.lane] = overflowed[t.lane] || dropped

@@ -69,7 +69,8 @@ func survey(ctx context.Context, lab *testbed.Lab, d dissected) (path, error) {
 		return path{}, err
 	}
 	var p path
-	if p.Sender, err = surveyEnd(lab, sender, d.Packet, "source MAC"); err != nil {
+	p.Sender, err = surveyEnd(lab, sender, d.Packet, "source MAC")
+	if err != nil {
 		return path{}, err
 	}
 	if err := sender.Do(func() error {
@@ -174,10 +175,12 @@ func surveyRouter(lab *testbed.Lab, d dissected, sender, receiver *testbed.Host)
 	outer, _ := d.ip(false)
 	m := &middle{}
 	var err error
-	if m.InMTU, err = router.MTU(sender.Name()); err != nil || receiver == nil {
+	m.InMTU, err = router.MTU(sender.Name())
+	if err != nil || receiver == nil {
 		return m, err
 	}
-	if m.MTU, err = router.MTU(receiver.Name()); err != nil {
+	m.MTU, err = router.MTU(receiver.Name())
+	if err != nil {
 		return nil, err
 	}
 	var target netlink.Link
@@ -185,7 +188,8 @@ func surveyRouter(lab *testbed.Lab, d dissected, sender, receiver *testbed.Host)
 		return nil, fmt.Errorf("look at %s of %s: %w", uplink, receiver.Name(), err)
 	}
 	m.forwarded = slices.Clone(d.Data)
-	if m.Switches = bytes.HasPrefix(d.Data, target.Attrs().HardwareAddr); m.Switches {
+	m.Switches = bytes.HasPrefix(d.Data, target.Attrs().HardwareAddr)
+	if m.Switches {
 		return m, router.Do(func() error {
 			setting, _ := os.ReadFile("/proc/sys/net/bridge/bridge-nf-call-iptables") // not every kernel has it
 			m.Netfilter = bytes.HasPrefix(setting, []byte("1"))

@@ -118,7 +118,8 @@ func (v *textView) headers(p Packet) {
 					value, cut = "...", 3
 				}
 				v.line("%6d %s %-16s  %-17s  %s", f.Offset+at, left, name, fmt.Sprintf("% x", window(b, at, perRow)), value[:cut])
-				if name, value = "", value[cut:]; len(b) > 3*perRow {
+				name, value = "", value[cut:]
+				if len(b) > 3*perRow {
 					break
 				}
 			}

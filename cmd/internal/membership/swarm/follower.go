@@ -127,7 +127,8 @@ func (f *Follower) Run(ctx context.Context) {
 		if v.swarm != "" {
 			v.withoutPlugin = f.findWithoutPlugin(ctx, v.swarm)
 		}
-		if f.view.Store(&v); err == nil {
+		f.view.Store(&v)
+		if err == nil {
 			failing = time.Time{}
 			f.cfg.Health.Set(followCheck, "", nil)
 		} else if failing = cmp.Or(failing, time.Now()); time.Since(failing) > reportAfter && ctx.Err() == nil {
@@ -170,7 +171,8 @@ func (f *Follower) pass(ctx context.Context) (v view, err error) {
 	}
 	saved := cmp.Or(f.store.load(cluster), new(record))
 	info, err := f.cfg.Engine.Swarm(ctx)
-	if v.following = saved.Follow && info.Member(); err != nil || info.Cluster.ID == "" {
+	v.following = saved.Follow && info.Member()
+	if err != nil || info.Cluster.ID == "" {
 		f.reconciler.Reset()
 		if err != nil || !v.following || info.ControlAvailable { // a stopped engine or a Swarm without a quorum is no fault of overlayd
 			return v, nil

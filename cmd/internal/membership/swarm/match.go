@@ -67,7 +67,8 @@ func (s snapshot) rematch(answers map[string]answer) map[string]match {
 		switch a, answered := answers[m.ID]; {
 		case answered && !a.outdated:
 			if n, ok := s.nodes[a.node]; ok {
-				if candidates = []node{n}; !n.manager {
+				candidates = []node{n}
+				if !n.manager {
 					evidence = claimed
 				}
 			}
@@ -179,7 +180,8 @@ func (s snapshot) obstacles() (problems []string) {
 	unmatched := maps.Clone(s.nodes)
 	for _, m := range s.members {
 		n := s.nodes[s.matches[m.ID].Node]
-		if delete(unmatched, n.id); s.unproven(m) && n.ready && !m.Manager && m.Down == 0 {
+		delete(unmatched, n.id)
+		if s.unproven(m) && n.ready && !m.Manager && m.Down == 0 {
 			problems = append(problems, fmt.Sprintf("%s has not confirmed that it is a Swarm manager: upgrade overlayd there to 0.4.0 or later, or run `overlayctl node promote %[1]s`", m.Name))
 		}
 	}

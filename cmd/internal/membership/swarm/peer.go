@@ -49,7 +49,8 @@ func (p peerService) Renumber(ctx context.Context, req *peerv1.RenumberRequest) 
 		return &peerv1.RenumberResponse{}, err
 	}
 	self, _ := cfg.Cluster.Self()
-	if _, err = cfg.Daemon.UpdateNode(ctx, &overlaydv1.UpdateNodeRequest{Node: self, Advertise: convert.Texts(next)}); err == nil {
+	_, err = cfg.Daemon.UpdateNode(ctx, &overlaydv1.UpdateNodeRequest{Node: self, Advertise: convert.Texts(next)})
+	if err == nil {
 		cfg.Log.Info("this node advertises its new address in the Docker Swarm", "address", offered)
 	}
 	return &peerv1.RenumberResponse{}, err

@@ -111,7 +111,8 @@ func (s store) read(ctx context.Context, cluster, swarm string) (*record, error)
 	case !dockerapi.IsNotFound(err):
 		return nil, fmt.Errorf("read the Swarm config %s: %w", configName(cluster), err)
 	default:
-		if r = s.load(cluster); r != nil && r.Swarm != swarm { // the former Swarm may still run with these members
+		r = s.load(cluster)
+		if r != nil && r.Swarm != swarm { // the former Swarm may still run with these members
 			r.Swarm, r.Matches = swarm, map[string]match{}
 		}
 	}
@@ -121,7 +122,8 @@ func (s store) read(ctx context.Context, cluster, swarm string) (*record, error)
 // write fails if another host has changed the record, or if the Swarm has no quorum. Read the record again before the next write.
 func (s store) write(ctx context.Context, r *record) error {
 	spec, path := r.config.Spec, fmt.Sprintf("/configs/%s/update?version=%d", r.config.ID, r.config.Version.Index)
-	if spec.Labels = r.labels(); r.config.ID == "" {
+	spec.Labels = r.labels()
+	if r.config.ID == "" {
 		spec.Name, spec.Data, path = configName(r.Cluster), []byte(configText), "/configs/create"
 	}
 	if err := s.engine.Do(ctx, http.MethodPost, path, spec, nil); err != nil {

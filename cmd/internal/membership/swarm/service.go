@@ -26,10 +26,12 @@ func (s Service) engine(ctx context.Context) (cluster string, info dockerapi.Swa
 	if s.Follower == nil {
 		return "", info, api.Errorf(api.Refused, "", "overlayd on this host uses no Docker engine: set docker.plugin and docker.engine in its configuration")
 	}
-	if _, cluster = s.Follower.cfg.Cluster.Self(); cluster == "" {
+	_, cluster = s.Follower.cfg.Cluster.Self()
+	if cluster == "" {
 		return "", info, api.ErrNotMember()
 	}
-	if info, err = s.Follower.cfg.Engine.Swarm(ctx); err != nil {
+	info, err = s.Follower.cfg.Engine.Swarm(ctx)
+	if err != nil {
 		return "", info, api.Errorf(api.Unavailable, "", "the Docker engine does not answer: %w: start it", err)
 	}
 	return cluster, info, nil
@@ -85,7 +87,8 @@ func (s Service) set(ctx context.Context, cluster string, info dockerapi.Swarm, 
 			r = stored
 		}
 	}
-	if r.Follow = !req.Off; req.Off {
+	r.Follow = !req.Off
+	if req.Off {
 		clear(r.Matches) // a host that leaves the Swarm meanwhile stays a member for good
 	} else if res.Swarm != "" {
 		members, err := (&membership.Reconciler{Daemon: f.cfg.Daemon}).Members(ctx, nil)

@@ -54,7 +54,8 @@ func (s *source) List(ctx context.Context, members []membership.Member, fresh bo
 	if err != nil {
 		return list, err
 	}
-	if s.seen = (snapshot{nodes, members, s.record.Matches}); !fresh {
+	s.seen = (snapshot{nodes, members, s.record.Matches})
+	if !fresh {
 		s.seen.matches = s.seen.rematch(s.census.take(ctx, s.seen))
 	}
 	list = s.seen.list()
@@ -64,7 +65,8 @@ func (s *source) List(ctx context.Context, members []membership.Member, fresh bo
 
 // Admit implements membership.Source. It stores all matches, unless the Swarm has them.
 func (s *source) Admit(ctx context.Context, _ []membership.Step) error {
-	if s.record.Matches = s.seen.matches; !s.record.changed() {
+	s.record.Matches = s.seen.matches
+	if !s.record.changed() {
 		return nil
 	}
 	return s.store.write(ctx, s.record)

@@ -155,7 +155,8 @@ func (h Hook) attachFilter(prog *ebpf.Program, name string, replaced *Attached) 
 	}
 	f.FilterAttrs = netlink.FilterAttrs{LinkIndex: h.Device, Parent: h.parent(), Priority: firstPriority, Protocol: unix.ETH_P_ALL}
 	for range priorities {
-		if err = netlink.FilterAdd(f); !errors.Is(err, unix.EINVAL) {
+		err = netlink.FilterAdd(f)
+		if !errors.Is(err, unix.EINVAL) {
 			break
 		}
 		f.Priority++
@@ -185,7 +186,8 @@ func (h Hook) Detach(a Attached) (err error) {
 		err = netlink.FilterDel(&netlink.GenericFilter{FilterAttrs: a.filter.FilterAttrs, FilterType: "bpf"})
 	} else {
 		var prog *ebpf.Program
-		if prog, err = ebpf.NewProgramFromID(a.ID); err == nil {
+		prog, err = ebpf.NewProgramFromID(a.ID)
+		if err == nil {
 			defer prog.Close()
 			err = link.RawDetachProgram(link.RawDetachProgramOptions{Target: h.Device, Program: prog, Attach: h.tcx()})
 		}

@@ -101,7 +101,8 @@ func (n *Network) SetTAP(tap TAP, later bool) {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.tap = tap; later {
+	n.tap = tap
+	if later {
 		n.waiting.Store(true)
 		n.retry.Fail(time.Time{})
 	} else {
@@ -167,7 +168,8 @@ func (n *Network) attach() error {
 	relay, in := new(link.Relay), func(f func() error) error { return f() }
 	if box != nil {
 		var err error
-		if relay, err = box.AdoptRelay(n.vni); err != nil {
+		relay, err = box.AdoptRelay(n.vni)
+		if err != nil {
 			return err
 		}
 		in = box.Do
@@ -184,7 +186,8 @@ func (n *Network) attach() error {
 		if err != nil {
 			return err
 		}
-		if tap = l.Attrs().Index; box != nil {
+		tap = l.Attrs().Index
+		if box != nil {
 			err = n.set.attach(bpf.Hook{Device: relay.Inside}, t.Down)
 		}
 		if err == nil && !persistent {
@@ -213,7 +216,8 @@ func (n *Network) attach() error {
 		return err
 	}
 	_ = n.program.Close() // the ports keep it until they get the new one
-	if n.program, err = t.LoadPort(outlet); err == nil {
+	n.program, err = t.LoadPort(outlet)
+	if err == nil {
 		n.outside.Store(int32(relay.Outside))
 		n.outlet, n.policyPort = outlet, 0
 		n.outlet.TAP = tap
@@ -264,9 +268,11 @@ func (n *Network) evict(device string, egress bool) {
 // packet.
 func (n *Network) detach() error {
 	err := errors.Join(n.Tables.Disable(), n.closePrograms())
-	if n.outside.Store(0); n.tap.Sandbox != nil {
+	n.outside.Store(0)
+	if n.tap.Sandbox != nil {
 		box := n.tap.Sandbox
-		if err = errors.Join(err, box.CloseRelay()); n.policyPort != 0 {
+		err = errors.Join(err, box.CloseRelay())
+		if n.policyPort != 0 {
 			n.policyPort, err = 0, errors.Join(err, box.Do(func() error { return box.Filter.Divert(0) }))
 		}
 	}
@@ -317,7 +323,8 @@ func (n *Network) Close(why Ending) error {
 	s.cfg.Health.Forget(n.subject())
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.retry.Reset(); stays {
+	n.retry.Reset()
+	if stays {
 		return n.closePrograms()
 	}
 	err := n.detach()

@@ -24,7 +24,8 @@ func (n *Network) attachPolicyPort(device int) error {
 	if err := n.set.attach(bpf.Hook{Device: device, Egress: true}, program); err != nil {
 		return err
 	}
-	if err = n.tap.Sandbox.Filter.Divert(device); err == nil {
+	err = n.tap.Sandbox.Filter.Divert(device)
+	if err == nil {
 		n.policyPort = device
 	}
 	return err
@@ -33,7 +34,8 @@ func (n *Network) attachPolicyPort(device int) error {
 // attachFlow lets the port of a selected container fill the flow cache.
 func (n *Network) attachFlow(device int) (err error) {
 	if n.flow == nil {
-		if n.flow, err = n.set.cfg.Tables.LoadFlow(n.vni); err != nil {
+		n.flow, err = n.set.cfg.Tables.LoadFlow(n.vni)
+		if err != nil {
 			return err
 		}
 	}
@@ -52,7 +54,8 @@ func (n *Network) attachShortcut() error {
 		return err
 	}
 	defer atTAP.Close()
-	if err = n.entries.Enable(tables.Target{TAP: tap.Attrs().Index}); err == nil {
+	err = n.entries.Enable(tables.Target{TAP: tap.Attrs().Index})
+	if err == nil {
 		err = n.set.attach(bpf.Hook{Device: tap.Attrs().Index}, atTAP)
 	}
 	if err == nil {

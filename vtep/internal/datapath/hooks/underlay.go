@@ -137,7 +137,8 @@ func (u *underlay) attach(now time.Time) {
 			u.wanted-- // as when a VPN client ends; the routes follow
 			continue
 		}
-		if failed = s.report(deviceFailed, fmt.Sprint("fast path of device ", index), err, "device", index) || failed; err == nil {
+		failed = s.report(deviceFailed, fmt.Sprint("fast path of device ", index), err, "device", index) || failed
+		if err == nil {
 			u.attached[index] = true
 		}
 	}
@@ -157,7 +158,8 @@ func (u *underlay) attachTo(index int) error {
 	}
 	prog := t.Arrive
 	if nexthop.RawIP(l) {
-		if prog, err = t.ArriveVPN(); err != nil {
+		prog, err = t.ArriveVPN()
+		if err != nil {
 			return err
 		}
 	}

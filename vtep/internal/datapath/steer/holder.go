@@ -78,8 +78,10 @@ const claimBacklog = 16
 // claimAddress binds an abstract Unix socket, which keeps a second daemon off the address as binding the port would.
 func (h *holder) claimAddress(at netip.AddrPort) (err error) {
 	name := &unix.SockaddrUnix{Name: "@overlayd/udp/" + at.String()}
-	if h.claim, err = unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0); err == nil {
-		if err = unix.Bind(h.claim, name); err == nil {
+	h.claim, err = unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+	if err == nil {
+		err = unix.Bind(h.claim, name)
+		if err == nil {
 			err = unix.Listen(h.claim, claimBacklog)
 		}
 	}
@@ -113,7 +115,8 @@ func (h *holder) makeDevices(at netip.AddrPort, store *fdstore.Store) error {
 		return fmt.Errorf("opening a netlink socket: %w", err)
 	}
 	defer c.Close()
-	if err = h.addHolder(c, at); errors.Is(err, unix.EADDRINUSE) && store != nil {
+	err = h.addHolder(c, at)
+	if errors.Is(err, unix.EADDRINUSE) && store != nil {
 		store.Prune(underlay.BoundKey) // the previous process may have bound the port itself
 		err = h.addHolder(c, at)
 	}
@@ -147,7 +150,8 @@ func (h *holder) makeNamespace() error {
 	}
 	defer here.Close()
 	return here.Do(func() (err error) { // Do restores the thread's namespace
-		if err = unix.Unshare(unix.CLONE_NEWNET); err == nil {
+		err = unix.Unshare(unix.CLONE_NEWNET)
+		if err == nil {
 			h.namespace, err = unix.Open(thisNamespace, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 		}
 		return err
@@ -249,7 +253,8 @@ func (h *holder) attach(prog *ebpf.Program) error {
 		return err
 	}
 	defer host.Close()
-	if h.lookup, err = bpflink.AttachNetNs(int(host.Fd()), prog); err != nil {
+	h.lookup, err = bpflink.AttachNetNs(int(host.Fd()), prog)
+	if err != nil {
 		return fmt.Errorf("attaching the sk_lookup program: %w", err)
 	}
 	h.slot.Put(h.namespace, h.claim, h.lookup.FD())

@@ -68,7 +68,8 @@ func New(number uint16, receivers int, h *health.Tracker) (*Port, error) {
 		&p.settings: {Name: "overlayd_steer", Type: ebpf.Array, KeySize: 4, ValueSize: settingsLen, MaxEntries: 1},
 	} {
 		var err error
-		if *m, err = ebpf.NewMap(&spec); err != nil {
+		*m, err = ebpf.NewMap(&spec)
+		if err != nil {
 			return nil, errors.Join(fmt.Errorf("making a BPF map, which needs CAP_BPF and CAP_NET_ADMIN: %w", err), p.Close())
 		}
 	}
@@ -135,7 +136,8 @@ func (p *Port) InUse() bool {
 func (p *Port) setLocal(a netip.Addr, used bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.locals = slices.DeleteFunc(p.locals, func(b netip.Addr) bool { return a == b }); used {
+	p.locals = slices.DeleteFunc(p.locals, func(b netip.Addr) bool { return a == b })
+	if used {
 		p.locals = append(p.locals, a)
 	}
 }

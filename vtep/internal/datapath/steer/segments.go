@@ -20,7 +20,8 @@ func (p *Port) TakeSegmentSizes(batch []forward.Received) {
 	}
 	for i := range batch {
 		r := &batch[i]
-		if r.Segment = 0; len(r.Data) > header.VXLANLen && binary.BigEndian.Uint16(r.Data) == sizeMark {
+		r.Segment = 0
+		if len(r.Data) > header.VXLANLen && binary.BigEndian.Uint16(r.Data) == sizeMark {
 			r.Segment = int(binary.BigEndian.Uint16(r.Data[2:]))
 			clear(r.Data[1:4])
 		}

@@ -74,7 +74,8 @@ func (p *Port) FindOthers() (again bool) {
 			err = errors.Join(err, p.writeNetwork(vni))
 		}
 		var settings [settingsLen / 4]uint32 // this empties the cache, too
-		if p.shared.Store(len(p.others) > 0); p.Shared() {
+		p.shared.Store(len(p.others) > 0)
+		if p.Shared() {
 			settings[settingShared/4] = 1
 		}
 		err = errors.Join(err, p.settings.Put(uint32(0), settings))

@@ -32,7 +32,8 @@ func (c *changes) note(f func()) {
 	if c.macs == nil {
 		c.macs, c.ips = map[addr.MAC]bool{}, map[netip.Addr]bool{}
 	}
-	if c.all = c.all || len(c.macs)+len(c.ips) >= maxChanges; !c.all {
+	c.all = c.all || len(c.macs)+len(c.ips) >= maxChanges
+	if !c.all {
 		f()
 	}
 	c.mu.Unlock()

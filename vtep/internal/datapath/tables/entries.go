@@ -37,7 +37,8 @@ func (n *Network) writeStation(mac addr.MAC) error {
 	key := stationKey{VNI: n.vni, MAC: mac}
 	tally := func(by int) {
 		if s, has := n.stations.has[key]; has {
-			if n.behind[s.Peer] += by; n.behind[s.Peer] == 0 {
+			n.behind[s.Peer] += by
+			if n.behind[s.Peer] == 0 {
 				delete(n.behind, s.Peer)
 			}
 		}
@@ -59,7 +60,8 @@ func (n *Network) writeStation(mac addr.MAC) error {
 	s := station{Peer: peerOf(id), Flags: flagIf(n.fwd.Isolate && mac == n.fwd.GatewayMAC, sharedGateway)}
 	if port := n.portOf[mac]; port != nil && s.Peer == local {
 		s.Port, s.Flags = uint32(port.Device), s.Flags|flagIf(port.Router, router)
-		if s.Mark = s.Port; port.Filtered {
+		s.Mark = s.Port
+		if port.Filtered {
 			s.Mark, s.Flags = uint32(port.PolicyPort)|markTAP, s.Flags|filtered
 		}
 	} else if n.fwd.Sealed && s.Peer != local {

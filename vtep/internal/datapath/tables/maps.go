@@ -60,7 +60,8 @@ func (p part[K, V]) set(k K, v V) error {
 	if err := p.m.Put(unsafe.Pointer(&k), unsafe.Pointer(&v)); err != nil {
 		return errors.Join(fmt.Errorf("writing to a BPF map: %w", err), p.delete(k))
 	}
-	if p.has[k] = v; !had {
+	p.has[k] = v
+	if !had {
 		p.used++
 	}
 	return nil
@@ -105,11 +106,13 @@ type shared[T any] struct {
 
 func (s *shared[T]) open(k *maker, name string, n int) {
 	size := unsafe.Sizeof(*new(T))
-	if s.m = k.make(name, ebpf.Array, 4, size, uint32(n), unix.BPF_F_MMAPABLE); k.err != nil {
+	s.m = k.make(name, ebpf.Array, 4, size, uint32(n), unix.BPF_F_MMAPABLE)
+	if k.err != nil {
 		return
 	}
 	var err error
-	if s.mem, err = unix.Mmap(s.m.FD(), 0, n*int(size), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED); err != nil {
+	s.mem, err = unix.Mmap(s.m.FD(), 0, n*int(size), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	if err != nil {
 		k.err = fmt.Errorf("mapping the memory of the BPF map %s: %w", name, err)
 		return
 	}

@@ -167,7 +167,8 @@ func (n *Network) SetPort(id string, port *Port) {
 		}
 		macs = old.MACs
 	}
-	if delete(n.ports, id); port != nil {
+	delete(n.ports, id)
+	if port != nil {
 		n.filtered += int(flagIf(port.Filtered, 1))
 		n.ports[id], macs = port, slices.Concat(macs, port.MACs)
 		for _, mac := range port.MACs {
@@ -223,7 +224,8 @@ func (n *Network) Sync() {
 	var before error
 	n.locked(func() error {
 		enabled = true
-		if before = n.failed; c.all {
+		before = n.failed
+		if c.all {
 			for k := range n.stations.has {
 				c.macs[k.MAC] = true
 			}
@@ -258,7 +260,8 @@ func (n *Network) Sync() {
 		return cmp.Or(n.writeMembers(), n.writePermits())
 	})
 	write(func() error {
-		if n.filled = true; c.all && before != nil {
+		n.filled = true
+		if c.all && before != nil {
 			n.failed = failed
 		}
 		n.t.cfg.Health.Set(incomplete, n.subject(), n.failed, "network", n.fwd.Name)

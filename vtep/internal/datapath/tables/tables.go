@@ -115,13 +115,15 @@ func (t *Tables) open() (err error) {
 	t.peerCounts = k.make("overlayd_pcount", ebpf.PerCPUHash, 4, unsafe.Sizeof(counts{}), maxPeers, unix.BPF_F_NO_PREALLOC)
 	t.networkReasons = k.make("overlayd_nslow", ebpf.PerCPUHash, 4, unsafe.Sizeof(reasons{}), maxNetworks, unix.BPF_F_NO_PREALLOC)
 	t.peerReasons = k.make("overlayd_pslow", ebpf.PerCPUHash, 4, unsafe.Sizeof(reasons{}), maxPeers, unix.BPF_F_NO_PREALLOC)
-	if t.maps = k.all; k.err != nil {
+	t.maps = k.all
+	if k.err != nil {
 		return k.err
 	}
 	if !t.cfg.keepsTunnelMarks && t.accepts(func(p *program) { p.adjustRoom(-over4.encap(), fixedGSO|decapUDP, "refused") }) {
 		t.decapUDP = decapUDP
 	}
-	if t.Arrive, err = t.arriveProgram(fromEthernet).Load(ArriveName); err != nil {
+	t.Arrive, err = t.arriveProgram(fromEthernet).Load(ArriveName)
+	if err != nil {
 		return err
 	}
 	if !t.accepts(func(p *program) {
@@ -129,7 +131,8 @@ func (t *Tables) open() (err error) {
 	}) {
 		return errors.New("BPF programs of this kernel cannot encapsulate Ethernet frames, which needs Linux 5.15")
 	}
-	if t.Uplink, err = t.uplinkProgram().Load(UplinkName); err != nil {
+	t.Uplink, err = t.uplinkProgram().Load(UplinkName)
+	if err != nil {
 		return err
 	}
 	t.Down, err = t.downProgram().Load(downName)
