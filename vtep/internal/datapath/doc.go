@@ -9,7 +9,7 @@
 // A program passes on what it cannot forward. Outgoing packets then reach the TAP, and incoming ones a UDP socket. Workers read both.
 //
 //	program          hook                                       file              job
-//	overlayd_port    a container's port, ingress                tables/port.go    encapsulates; answers ARP and neighbour discovery
+//	overlayd_port    a container's port, ingress                tables/port.go    encapsulates or delivers locally; answers ARP and ND
 //	overlayd_leave   TAP, egress                                tables/leave.go   encapsulates for host TAPs and the bridge
 //	overlayd_uplink  transit veth on the host, ingress          tables/uplink.go  sends to the uplink
 //	overlayd_arrive  uplink, ingress                            tables/arrive.go  decapsulates; steer/arrive.go chooses the socket

@@ -323,13 +323,21 @@ var notRouted = []netip.Prefix{
 	netip.PrefixFrom(resolver6, 128),
 }
 
+// BridgeIPs returns the destinations that the configured gateway keeps for itself, or nil if the network has no such gateway.
+func (s *Sandbox) BridgeIPs() []netip.Addr {
+	if s == nil || len(s.cfg.Gateways) == 0 {
+		return nil
+	}
+	return slices.Concat(s.cfg.Gateways, Resolvers())
+}
+
 // redirectGateway hands packets for a configured gateway to the gateway interface, and reports whether it had to write the
 // rules. A failure goes to the health tracker, because the network itself works without them. s.work is held.
 func (s *Sandbox) redirectGateway() (written bool) {
 	if len(s.cfg.Gateways) == 0 {
 		return false
 	}
-	r := gateway.Redirect{Gateway: s.cfg.GatewayMAC, Own: slices.Concat(s.cfg.Gateways, Resolvers())}
+	r := gateway.Redirect{Gateway: s.cfg.GatewayMAC, Own: s.BridgeIPs()}
 	if g := s.Gateway(); g != nil {
 		r.Device, r.Host = g.port, g.MAC
 	}

@@ -46,8 +46,8 @@ var unobservable = []string{
 	`noteSeen: .*, never$`,
 	// A remote station has no port, and neither a multicast nor the zero address is a station.
 	`^checkPort > checkSender: asm.JNE.Imm\(asm.R1, local,.*, never$`,
-	`^(checkAsker|shortcut) > checkUnicast: asm.JSet.*, never$`,
-	`^shortcut > checkUnicast: asm.JEq.Imm\(asm.R1, 0, fail\) from .*, never$`,
+	`^(checkAsker|checkLocalSender) > checkUnicast: asm.JSet.*, never$`,
+	`^checkLocalSender > checkUnicast: asm.JEq.Imm\(asm.R1, 0, fail\) from .*, never$`,
 	// The kernel assigns no UDP socket in a lookup for TCP, and the addresses of the other family read as zeros.
 	`^loadLookup: asm.JNE.Imm\(asm.R1, f\[1\], "kernel"\) #[12], never$`,
 	// These probe the kernel, so one kernel shows only one of their results.

@@ -110,19 +110,6 @@ func (n *Network) SetTAP(tap TAP, later bool) {
 	}
 }
 
-// setEncrypted lets the first port with a policy attach the shortcut to this TAP.
-func (n *Network) setEncrypted(tap TAP) {
-	n.mu.Lock()
-	err := errors.Join(n.entries.Disable(), n.closePrograms()) // the entries lead to the former TAP
-	n.set.cfg.Health.Set(portFailed, n.subject(), err, "network", n.name)
-	n.tap = tap
-	n.mu.Unlock()
-	n.set.mu.Lock()
-	n.set.encrypted[n] = true
-	n.set.mu.Unlock()
-	n.checkAllPorts()
-}
-
 func (n *Network) closePrograms() error {
 	err := errors.Join(n.program.Close(), n.flow.Close())
 	n.program, n.flow = nil, nil
@@ -174,7 +161,8 @@ func (n *Network) attach() error {
 		}
 		in = box.Do
 	}
-	outlet, persistent := tables.Outlet{VNI: n.vni, Relay: relay.Inside, NoUSO: !n.tap.USO}, box != nil && n.set.cfg.Persistent
+	outlet := tables.Outlet{VNI: n.vni, Relay: relay.Inside, NoUSO: !n.tap.USO, BridgeIPs: box.BridgeIPs()}
+	persistent := box != nil && n.set.cfg.Persistent
 	leave, err := t.LoadLeave(outlet)
 	if err != nil {
 		return err
@@ -210,7 +198,7 @@ func (n *Network) attach() error {
 		err = n.set.attach(bpf.Hook{Device: relay.Outside}, t.Uplink)
 	}
 	if err == nil {
-		err = in(func() error { return n.attachTAP(tap, leave) })
+		err = in(func() error { return n.attachTAP(bpf.Hook{Device: tap, Egress: true}, leave) })
 	}
 	if err != nil || box == nil {
 		return err
@@ -230,20 +218,23 @@ func (n *Network) attach() error {
 
 // PrepareTAP readies a sandbox's new TAP for a classic filter. Call it in the sandbox, before the TAP is up.
 func (n *Network) PrepareTAP(device string) {
-	if l, err := netlink.LinkByName(device); err == nil && n.Tables != nil {
+	if l, err := netlink.LinkByName(device); err == nil && n.entries != nil {
 		_ = bpf.Hook{Device: l.Attrs().Index}.AddQdisc() // without it, attachTAP uses tcx
 	}
 }
 
-// attachTAP attaches the program for outgoing frames. The TAP of a sandbox gets a classic filter if it was
+// attachTAP attaches a program to the TAP. The TAP of a sandbox gets a classic filter if it was
 // prepared. To delete a device with a tcx program, the kernel waits for an RCU grace period while it holds the RTNL lock.
 // A stop deletes every TAP, and these waits cannot overlap.
-func (n *Network) attachTAP(device int, leave *ebpf.Program) error {
-	hook, classic := bpf.Hook{Device: device, Egress: true}, n.set.cfg.Classic
-	if !classic && n.tap.Sandbox != nil && hook.HasQdisc() && hook.Attach(leave, bpf.Options{Classic: true}) == nil {
-		return nil
+func (n *Network) attachTAP(hook bpf.Hook, program *ebpf.Program) error {
+	prepared := !n.set.cfg.Classic && n.tap.Sandbox != nil && hook.HasQdisc()
+	if prepared {
+		err := hook.Attach(program, bpf.Options{Classic: true})
+		if err == nil {
+			return nil
+		}
 	}
-	return hook.Attach(leave, bpf.Options{Classic: classic})
+	return n.set.attach(hook, program)
 }
 
 // evict stops the programs of an earlier process, whose tables are outdated from the first change on. Only this network has

@@ -1,12 +1,7 @@
 package hooks
 
 import (
-	"errors"
-
-	"github.com/vishvananda/netlink"
-
 	"github.com/overlayd/overlayd/vtep/internal/datapath/bpf"
-	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
 )
 
 // The attachments that a network has only with a policy. Callers hold Network.mu, and their thread is in the sandbox.
@@ -40,30 +35,4 @@ func (n *Network) attachFlow(device int) (err error) {
 		}
 	}
 	return n.set.attach(bpf.Hook{Device: device, Egress: true}, n.flow)
-}
-
-// attachShortcut gives an encrypted network its entries and programs, and schedules all ports.
-func (n *Network) attachShortcut() error {
-	t := n.set.cfg.Tables
-	tap, err := netlink.LinkByName(n.tap.Device)
-	if err != nil {
-		return err
-	}
-	atTAP, err := t.LoadShortcut(n.vni, true)
-	if err != nil {
-		return err
-	}
-	defer atTAP.Close()
-	err = n.entries.Enable(tables.Target{TAP: tap.Attrs().Index})
-	if err == nil {
-		err = n.set.attach(bpf.Hook{Device: tap.Attrs().Index}, atTAP)
-	}
-	if err == nil {
-		n.program, err = t.LoadShortcut(n.vni, false)
-	}
-	if err != nil {
-		return errors.Join(err, n.entries.Disable())
-	}
-	n.checkAllPorts()
-	return nil
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/bpf"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
+	"github.com/overlayd/overlayd/vtep/internal/sandbox"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
@@ -89,31 +90,14 @@ func (n *Network) attachNextPort() (more bool) {
 	if !ok || i == nil {
 		return ok
 	}
-	isolated, policyPort := n.tap.Sandbox.Filter.Isolates(id)
-	if n.program == nil && (n.Tables != nil || !isolated) { // attach checks all ports, and so does attachShortcut
+	if n.program == nil && n.Tables != nil { // attach will check all ports
 		return true
 	}
 	err := n.tap.Sandbox.Do(func() error {
 		if n.program == nil {
 			return n.attachShortcut()
 		}
-		l, err := netlink.LinkByName(link.HostEnd(id))
-		if err != nil {
-			return err
-		}
-		port := &tables.Port{Device: l.Attrs().Index, MACs: slices.Concat([]addr.MAC{i.MAC}, i.Permit.MACs), Router: i.Router}
-		if isolated {
-			if err := n.attachPolicyPort(policyPort); err != nil || policyPort == 0 && n.Tables != nil {
-				n.entries.SetPort(id, nil) // its packets pass the bridge and the TAP
-				return err
-			}
-			port.Filtered, port.PolicyPort = true, policyPort
-		}
-		n.setPort(id, epoch, port)
-		if err := n.set.attach(bpf.Hook{Device: port.Device}, n.program); err != nil || !isolated {
-			return err
-		}
-		return n.attachFlow(port.Device)
+		return n.attachPort(i, epoch)
 	})
 	if _, absent := errors.AsType[netlink.LinkNotFoundError](err); absent || errors.Is(err, unix.ENODEV) {
 		n.entries.SetPort(id, nil)
@@ -121,6 +105,34 @@ func (n *Network) attachNextPort() (more bool) {
 	}
 	n.set.cfg.Health.Set(portFailed, n.subject(), err, "network", n.name, "endpoint", id)
 	return true
+}
+
+// attachPort gives a port its entries and programs. The calling thread is in the sandbox.
+func (n *Network) attachPort(i *sandbox.Interface, epoch uint64) error {
+	l, err := netlink.LinkByName(link.HostEnd(i.ID))
+	if err != nil {
+		return err
+	}
+	macs := slices.Concat([]addr.MAC{i.MAC}, i.Permit.MACs)
+	port := &tables.Port{Device: l.Attrs().Index, MACs: macs, Router: i.Router, Subnets: i.Addresses}
+	isolated, policyPort := n.tap.Sandbox.Filter.Isolates(i.ID)
+	if isolated {
+		err := n.attachPolicyPort(policyPort)
+		lacksPolicyPort := policyPort == 0 && !n.entries.Encrypted()
+		if err != nil || lacksPolicyPort {
+			n.entries.SetPort(i.ID, nil) // its packets pass the bridge and the TAP
+			return err
+		}
+		port.Filtered, port.PolicyPort = true, policyPort
+	}
+	n.setPort(i.ID, epoch, port)
+	if err := n.set.attach(bpf.Hook{Device: port.Device}, n.program); err != nil {
+		return err
+	}
+	if !isolated {
+		return nil
+	}
+	return n.attachFlow(port.Device)
 }
 
 // setPort writes a port's entries. If any port was removed since epoch, it schedules another check instead.

@@ -56,7 +56,7 @@ type Set struct {
 
 	mu        sync.Mutex
 	networks  map[*Network]bool // that have a TAP and a fast path
-	encrypted map[*Network]bool // that have a TAP and may get the shortcut
+	encrypted map[*Network]bool // that have a TAP and only the shortcut
 	opening   map[*Network]bool // that have no TAP yet
 	added     time.Time         // when the last one got its TAP
 	left      bool              // Close has left a network to its programs

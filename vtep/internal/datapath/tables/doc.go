@@ -11,7 +11,7 @@
 //	arrive.go, down.go             incoming packets
 //	steps.go                       the steps that several programs share
 //	flows.go                       the steps for containers with a network policy
-//	shortcut.go                    from port to port, while the bridge has a policy
+//	shortcut.go                    from port to port on this host
 //	reasons.go                     the counters that say why packets go to the workers
 //	layout.go                      the maps, the transit veth, the registers and the stack
 //

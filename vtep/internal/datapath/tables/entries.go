@@ -2,6 +2,7 @@ package tables
 
 import (
 	"cmp"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -57,18 +58,33 @@ func (n *Network) writeStation(mac addr.MAC) error {
 			return errFull
 		}
 	}
-	s := station{Peer: peerOf(id), Flags: flagIf(n.fwd.Isolate && mac == n.fwd.GatewayMAC, sharedGateway)}
-	if port := n.portOf[mac]; port != nil && s.Peer == local {
-		s.Port, s.Flags = uint32(port.Device), s.Flags|flagIf(port.Router, router)
-		s.Mark = s.Port
+	return n.stations.set(key, n.stationEntry(mac, peerOf(id)))
+}
+
+// stationEntry returns the entry of a MAC address that is local or behind a peer.
+func (n *Network) stationEntry(mac addr.MAC, peer uint32) station {
+	s := station{Peer: peer}
+	port := n.portOf[mac]
+	isSharedGateway := n.fwd.Isolate && mac == n.fwd.GatewayMAC
+	hostRoutes := n.gateway != nil && !n.gateway.Filtered
+	switch {
+	case peer == local && isSharedGateway && hostRoutes:
+		s.Port, s.Via = uint32(n.gateway.Device), n.gateway.MACs[0]
+	case peer == local && port != nil:
+		s.Port, s.Mark = uint32(port.Device), uint32(port.Device)
+		s.Flags = flagIf(port.Router, router)
 		if port.Filtered {
-			s.Mark, s.Flags = uint32(port.PolicyPort)|markTAP, s.Flags|filtered
+			s.Mark = uint32(port.PolicyPort) | markTAP
+			s.Flags |= filtered
 		}
-	} else if n.fwd.Sealed && s.Peer != local {
+	case peer != local && n.fwd.Sealed:
 		s.Port = uint32(n.target.TAP)
 	}
-	s.Flags |= flagIf(s.Port != 0 && n.filtered > 0 && n.fwd.Isolate, shortcut) // a bridge that learns has to see all packets
-	return n.stations.set(key, s)
+	s.Flags |= flagIf(isSharedGateway, sharedGateway)
+	if s.Port != 0 && n.fwd.Isolate { // a bridge that learns has to see all packets
+		s.Flags |= shortcut | flagIf(peer == local && n.t.peerRedirects, direct)
+	}
+	return s
 }
 
 func (n *Network) writeAddress(ip netip.Addr) error {
@@ -91,17 +107,46 @@ func (n *Network) writeMembers() error {
 	return n.members.replace(want)
 }
 
-func (n *Network) writePermits() error {
-	key := func(mac addr.MAC, p netip.Prefix) permitKey {
-		return permitKey{
-			Bits: uint32(permitBits - p.Addr().BitLen() + p.Bits()), VNI: n.vni, MAC: mac,
-			Six: uint16(flagIf(p.Addr().Is6(), 1)), IP: p.Masked().Addr().As16(),
+func (n *Network) permitKey(mac addr.MAC, p netip.Prefix) permitKey {
+	return permitKey{
+		Bits: uint32(permitBits - p.Addr().BitLen() + p.Bits()), VNI: n.vni, MAC: mac,
+		Six: uint16(flagIf(p.Addr().Is6(), 1)), IP: p.Masked().Addr().As16(),
+	}
+}
+
+// writeGatewaySources lets the gateway interface bring packets from outside its subnets to the containers of this host, as its guard
+// rules do. It has no permit, because other hosts accept only its own addresses.
+func (n *Network) writeGatewaySources() error {
+	anySource := permitKey{Bits: permitStationBits, VNI: n.vni, MAC: gatewaySources}
+	want := map[permitKey]uint32{}
+	if n.gateway != nil {
+		want[anySource] = permitRouter
+		for _, p := range slices.Concat(n.gateway.Subnets, notRouted) {
+			want[n.permitKey(gatewaySources, p)] = permitRefused
 		}
 	}
+	if maps.Equal(want, n.routed.has) {
+		return nil
+	}
+	// anySource must never exist without its exceptions.
+	if err := n.routed.delete(anySource); err != nil {
+		return err
+	}
+	delete(want, anySource)
+	if err := n.routed.replace(want); err != nil {
+		return err
+	}
+	if n.gateway == nil {
+		return nil
+	}
+	return n.routed.set(anySource, permitRouter)
+}
+
+func (n *Network) writePermits() error {
 	want, routers := map[permitKey]uint32{}, false
 	for mac, permit := range n.fwd.Permits() {
 		for _, p := range permit.Addresses {
-			want[key(mac, p)] = permitAddress
+			want[n.permitKey(mac, p)] = permitAddress
 		}
 		if permit.Router {
 			want[permitKey{Bits: permitStationBits, VNI: n.vni, MAC: mac}], routers = permitRouter, true
@@ -109,8 +154,8 @@ func (n *Network) writePermits() error {
 	}
 	if routers { // the exceptions come first, and without them no router is permitted
 		for _, p := range slices.Concat(n.fwd.Subnets, notRouted) {
-			want[key(addr.MAC{}, p)] = permitRefused
-			if err := n.permits.set(key(addr.MAC{}, p), permitRefused); err != nil {
+			want[n.permitKey(addr.MAC{}, p)] = permitRefused
+			if err := n.permits.set(n.permitKey(addr.MAC{}, p), permitRefused); err != nil {
 				return cmp.Or(n.permits.replace(nil), err)
 			}
 		}

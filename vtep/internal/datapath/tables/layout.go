@@ -74,7 +74,9 @@ type station struct {
 	Port  uint32 // index of a local station's port; 0 = deliver through the TAP; the TAP for a remote one of an encrypted network
 	Mark  uint32 // that leads a decapsulated packet to it; 0 = as for Port
 	Flags uint32
-	Seen  uint32 // when it last sent, in ticks (see tickShift); the programs write it on learning networks
+	Seen  uint32   // when it last sent, in ticks (see tickShift); the programs write it on learning networks
+	Via   addr.MAC // for the shared gateway: the gateway interface, which routes its packets
+	_     [2]byte
 }
 
 const local = 0
@@ -85,6 +87,7 @@ const (
 	router                    // after NAT, it may forward packets addressed to its own IP address
 	filtered                  // the bridge applies network policy to its packets
 	shortcut                  // packets may reach Port without the bridge; see shortcut.go
+	direct                    // the shortcut delivers to the peer of Port, which is a veth
 )
 
 const (
@@ -93,6 +96,7 @@ const (
 	stationMark  = int16(unsafe.Offsetof(station{}.Mark))
 	stationFlags = int16(unsafe.Offsetof(station{}.Flags))
 	stationSeen  = int16(unsafe.Offsetof(station{}.Seen))
+	stationVia   = int16(unsafe.Offsetof(station{}.Via))
 )
 
 // addressKey names an inner address. Its value is the owner, or for a pod the station that routes to it.
@@ -114,6 +118,9 @@ type permitKey struct {
 	Six  uint16 // 1 for IPv6
 	IP   [16]byte
 }
+
+// gatewaySources is the MAC of the permitKeys that say which sources the gateway interface may use on this host. No sender has it.
+var gatewaySources = addr.MAC{1}
 
 // Lengths of a permitKey: up to the MAC, and whole.
 const permitStationBits, permitBits = 8 * (4 + 6), 8 * (4 + 6 + 2 + 16)

@@ -24,6 +24,8 @@ package tables
 // flow cache (flows.go).
 
 import (
+	"net/netip"
+
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/asm"
 
@@ -39,6 +41,8 @@ type Outlet struct {
 	Relay int  // index of the transit veth in the sandbox; 0 = the TAP is on the host
 	NoUSO bool // the kernel segments UDP superframes before the TAP
 	TAP   int  // its index, for the variant at the policy port; otherwise 0
+	// BridgeIPs are the bridge's own addresses, if the network has a configured gateway. The host routes packets for all others.
+	BridgeIPs []netip.Addr
 }
 
 // LoadLeave returns the program for the egress of a TAP, or of the policy port.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
-	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -23,9 +22,10 @@ type Target struct {
 
 // Port is the port of a container, or of the host's gateway interface.
 type Port struct {
-	Device int
-	MACs   []addr.MAC // of the stations behind it
-	Router bool       // it is the gateway interface
+	Device  int
+	MACs    []addr.MAC     // of the stations behind it; the first is the interface's own
+	Router  bool           // it is the gateway interface
+	Subnets []netip.Prefix // of its addresses
 	// Filtered says that the bridge applies network policy to its packets. Those of the fast path enter the bridge at PolicyPort.
 	Filtered   bool
 	PolicyPort int
@@ -46,7 +46,7 @@ type Network struct {
 	target    Target
 	ports     map[string]*Port // by the ID of the endpoint
 	portOf    map[addr.MAC]*Port
-	filtered  int // number of ports with a policy
+	gateway   *Port // of the gateway interface; nil = the host has none
 	wantPods  map[addressKey]owner
 	behind    map[uint32]int // how many stations each peer has
 	filled    bool           // the first sync has ended
@@ -58,6 +58,7 @@ type Network struct {
 	addresses part[addressKey, owner]
 	pods      part[addressKey, owner]
 	permits   part[permitKey, uint32]
+	routed    part[permitKey, uint32] // see writeGatewaySources
 	members   part[memberKey, uint32]
 
 	formerSlow  slowpath.Counts // what the programs had counted at the last Disable
@@ -74,7 +75,7 @@ func (t *Tables) NewNetwork(fwd *forward.Network, own []netip.Addr) *Network {
 		t: t, fwd: fwd, vni: uint32(fwd.VNI), own: own, changes: changes{wake: t.changed},
 		ports: map[string]*Port{}, portOf: map[addr.MAC]*Port{}, behind: map[uint32]int{},
 		entry: t.networks.part(), stations: t.stations.part(), addresses: t.addresses.part(),
-		pods: t.pods.part(), permits: t.permits.part(), members: t.members.part(),
+		pods: t.pods.part(), permits: t.permits.part(), routed: t.permits.part(), members: t.members.part(),
 	}
 	fwd.Changed, fwd.FDB.ChangedMAC, fwd.Neighbors.ChangedIP = n.changes.settings, n.changes.station, n.changes.address
 	fwd.FDB.QuietMoves = !fwd.Sealed // the workers call Moved
@@ -119,7 +120,8 @@ func (n *Network) Disable() (err error) {
 		n.formerSlow.Add(readReasons(t.networkReasons, n.vni))
 		err = errors.Join(err, t.networkReasons.Delete(n.vni))
 		_, _ = t.anchors.Delete(n.vni), t.networkCounts.Delete(n.vni) // the kernel may have removed the anchor
-		err = errors.Join(err, n.stations.replace(nil), n.addresses.replace(nil), n.pods.replace(nil), n.permits.replace(nil), n.members.replace(nil))
+		err = errors.Join(err, n.stations.replace(nil), n.addresses.replace(nil), n.pods.replace(nil))
+		err = errors.Join(err, n.permits.replace(nil), n.routed.replace(nil), n.members.replace(nil))
 		err = errors.Join(err, t.leases.remove(func(k leaseKey) bool { return k.VNI == n.vni }))
 		clear(n.behind)
 		delete(t.enabled, n.fwd.VNI)
@@ -155,33 +157,44 @@ func (n *Network) SetDown(down bool) {
 
 // SetPort sets the port of an endpoint; nil removes it. The change is in effect when SetPort returns.
 func (n *Network) SetPort(id string, port *Port) {
+	outdated := n.replacePort(id, port)
+	n.locked(n.writeGatewaySources)
+	for _, mac := range outdated {
+		n.Moved(mac)
+	}
+}
+
+// replacePort records a port, and returns the MAC addresses whose entries are outdated.
+func (n *Network) replacePort(id string, port *Port) (outdated []addr.MAC) {
 	n.t.mu.Lock()
-	var macs []addr.MAC
-	had := n.filtered > 0
+	defer n.t.mu.Unlock()
+	formerGateway := n.gateway
 	if old := n.ports[id]; old != nil {
-		n.filtered -= int(flagIf(old.Filtered, 1))
+		delete(n.ports, id)
 		for _, mac := range old.MACs {
 			if n.portOf[mac] == old {
 				delete(n.portOf, mac)
 			}
 		}
-		macs = old.MACs
+		if n.gateway == old {
+			n.gateway = nil
+		}
+		outdated = append(outdated, old.MACs...)
 	}
-	delete(n.ports, id)
 	if port != nil {
-		n.filtered += int(flagIf(port.Filtered, 1))
-		n.ports[id], macs = port, slices.Concat(macs, port.MACs)
+		n.ports[id] = port
 		for _, mac := range port.MACs {
 			n.portOf[mac] = port
 		}
+		if port.Router {
+			n.gateway = port
+		}
+		outdated = append(outdated, port.MACs...)
 	}
-	if had != (n.filtered > 0) {
-		n.changes.station(addr.MAC{})
+	if n.gateway != formerGateway {
+		outdated = append(outdated, n.fwd.GatewayMAC)
 	}
-	n.t.mu.Unlock()
-	for _, mac := range macs {
-		n.Moved(mac)
-	}
+	return outdated
 }
 
 // SetPods sets the addresses that a station of this host routes to local containers without tunnel offloads. GSO packets for them
@@ -257,7 +270,7 @@ func (n *Network) Sync() {
 	}
 	write(func() error {
 		_ = n.pods.replace(n.wantPods) // a missing entry costs only speed
-		return cmp.Or(n.writeMembers(), n.writePermits())
+		return cmp.Or(n.writeMembers(), n.writePermits(), n.writeGatewaySources())
 	})
 	write(func() error {
 		n.filled = true

@@ -9,7 +9,7 @@ package tables
 //		goto answer;
 //	to = stations[vni, dst_mac];
 //	if (to && to->peer == LOCAL)
-//		return shortcut(skb, to);                    // NEXT without a network policy; see shortcut.go
+//		return shortcut(skb, to);                    // see shortcut.go
 //	if (!to || !networks[vni] || stations[vni, src_mac].port != skb->ifindex)
 //		return NEXT;
 //	if (!parse(skb) || (stations[vni, src_mac].filtered && !bypasses(skb)))   // network policy; see flows.go
@@ -65,7 +65,7 @@ func (t *Tables) portProgram(o Outlet) *program {
 	p.redirect(asm.FnRedirectPeer, 0)
 
 	p.At("local")
-	p.shortcut(false, func() { p.findNetwork("next") }, "next")
+	p.shortcut(o, false, func() { p.Lookup(t.anchors, vniAt, "next") }, "next")
 
 	p.At("multicast")
 	p.answer("next")

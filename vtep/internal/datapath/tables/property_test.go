@@ -123,7 +123,9 @@ func TestLeaveAdmitsWhatTheWorkersSend(t *testing.T) {
 
 		src := header.Ethernet(s.frame).Src()
 		at, registered := j.net.FDB.Lookup(src)
-		if own := registered && at == fdb.Local && j.ports[src] == ownPort; own && !bytes.Equal(fromPort, out) || !own && fromPort != nil {
+		own := registered && at == fdb.Local && j.ports[src] == ownPort
+		tookShortcut := own && j.net.Isolate && known && to == fdb.Local && bytes.Equal(fromPort, s.frame) // see TestShortcutChecks
+		if own && !tookShortcut && !bytes.Equal(fromPort, out) || !own && fromPort != nil {
 			j.t.Fatalf("at its own port: %v; the port sends %x, and the TAP %x", own, fromPort, out)
 		}
 		switch {

@@ -464,14 +464,19 @@ func (p *program) checkRegistered(owns, fail string) {
 	})
 }
 
-// checkPermit jumps to owns if a permit of the source MAC address covers the address at ipAt, and otherwise to fail.
-func (p *program) checkPermit(owns, fail string) {
+// takePermitKey fills permitKeyAt for the address at ipAt, except for the MAC address.
+func (p *program) takePermitKey() {
 	p.set(permitKeyAt, permitBits)
 	p.Move(permitKeyAt+4, vniAt, 4)
-	p.Move(permitKeyAt+8, srcAt, 6)
 	p.get(asm.R1, sixAt)
 	p.Put(permitKeyAt+14, asm.R1, asm.Half)
 	p.Move(permitKeyAt+16, ipAt, 16)
+}
+
+// checkPermit jumps to owns if a permit of the source MAC address covers the address at ipAt, and otherwise to fail.
+func (p *program) checkPermit(owns, fail string) {
+	p.takePermitKey()
+	p.Move(permitKeyAt+8, srcAt, 6)
 	p.Lookup(p.t.permits.m, permitKeyAt, fail)
 	p.load(asm.R1, asm.R0, 0)
 	p.Add(asm.JEq.Imm(asm.R1, int32(permitAddress), owns))

@@ -52,11 +52,12 @@ type Config struct {
 type Tables struct {
 	Arrive, Uplink, Down *ebpf.Program
 
-	cfg      Config
-	decapUDP int64 // that flag, or 0 if the kernel lacks it
-	maps     []*ebpf.Map
-	changed  loop.Signal
-	missed   atomic.Bool
+	cfg           Config
+	decapUDP      int64 // that flag, or 0 if the kernel lacks it
+	peerRedirects bool  // see countsPeerRedirects
+	maps          []*ebpf.Map
+	changed       loop.Signal
+	missed        atomic.Bool
 
 	loading   sync.Mutex
 	arriveVPN *ebpf.Program // guarded by loading; nil until a device needs it
@@ -122,6 +123,7 @@ func (t *Tables) open() (err error) {
 	if !t.cfg.keepsTunnelMarks && t.accepts(func(p *program) { p.adjustRoom(-over4.encap(), fixedGSO|decapUDP, "refused") }) {
 		t.decapUDP = decapUDP
 	}
+	t.peerRedirects = countsPeerRedirects()
 	t.Arrive, err = t.arriveProgram(fromEthernet).Load(ArriveName)
 	if err != nil {
 		return err
