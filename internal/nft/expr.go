@@ -88,6 +88,10 @@ func Destination(a netip.Addr) Field {
 // DestinationPort is at the same place in TCP, UDP and SCTP.
 func DestinationPort() Field { return Field{expr.PayloadBaseTransportHeader, 2, 2} }
 
+// ToPort is "th dport PORT", for any protocol. The kernel evaluates it without a function call, so it is the cheapest way to let
+// unrelated packets leave a base chain. The rules behind it must check the protocol.
+func ToPort(port uint16) []expr.Any { return DestinationPort().Is(U16(port)...) }
+
 // Load loads the field.
 func (f Field) Load() expr.Any {
 	return &expr.Payload{DestRegister: 1, Base: f.Base, Offset: f.Offset, Len: f.Size}
@@ -154,6 +158,12 @@ func Jump(chain string) []expr.Any {
 func SYN() []expr.Any {
 	const flags, syn, rst = 13, 2, 4
 	return append(Protocol(unix.IPPROTO_TCP), Masked(Field{expr.PayloadBaseTransportHeader, flags, 1}.Load(), []byte{syn | rst}, []byte{syn})...)
+}
+
+// SYNOrReset matches the TCP segments that open or abort a connection.
+func SYNOrReset() []expr.Any {
+	const flags, syn, rst = 13, 2, 4
+	return append(Protocol(unix.IPPROTO_TCP), Not(Masked(Transport(flags, 1).Load(), []byte{syn | rst}, []byte{0}))...)
 }
 
 // StrayReset matches the reset with which TCP answers a segment that conntrack calls invalid and that has no socket. A socket that

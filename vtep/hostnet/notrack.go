@@ -82,10 +82,10 @@ func (f flows) address(peer bool) nft.Field {
 	return nft.Destination(f.own)
 }
 
-// isVXLAN matches the datagrams of the VTEP. It names the address, because the host may forward other datagrams for
-// that port to a machine behind it.
-func (f flows) isVXLAN(port uint16) []expr.Any {
-	return slices.Concat(nft.OfFamily(f.own), f.address(false).Is(f.own.AsSlice()...), nft.Protocol(unix.IPPROTO_UDP), nft.DestinationPort().Is(nft.U16(port)...))
+// isVXLAN matches the datagrams of the VTEP among the packets for its port. It names the address, because the host may forward
+// other datagrams to a machine behind it.
+func (f flows) isVXLAN() []expr.Any {
+	return slices.Concat(nft.OfFamily(f.own), f.address(false).Is(f.own.AsSlice()...), nft.Protocol(unix.IPPROTO_UDP))
 }
 
 // The sets of peers.
@@ -160,48 +160,47 @@ func others(vnis []uint32) hostrules.Part {
 	}}}}
 }
 
-// skipOthers begins a base chain.
-func skipOthers(w *hostrules.Writer, port uint16) {
-	w.Rule("the port may be shared", nft.Protocol(unix.IPPROTO_UDP), nft.DestinationPort().Is(nft.U16(port)...), nft.Jump(othersPart+"_"+othersChain))
+// forPort returns a base chain and the chain with its rules. Every packet of the host passes the base chain, so that has only one cheap
+// rule.
+func forPort(name string, hook *nftables.ChainHook, priority nftables.ChainPriority, port uint16, rules func(*hostrules.Writer)) []hostrules.Chain {
+	inner := hostrules.Chain{Name: name + "_port", Rules: func(w *hostrules.Writer) {
+		w.Rule("the port may be shared", nft.Protocol(unix.IPPROTO_UDP), nft.Jump(othersPart+"_"+othersChain))
+		rules(w)
+	}}
+	base := hostrules.Chain{Name: name, Type: nftables.ChainTypeFilter, Hook: hook, Priority: &priority, Rules: func(w *hostrules.Writer) {
+		w.Rule("for the VXLAN port", nft.ToPort(port), w.Jump(inner.Name))
+	}}
+	return []hostrules.Chain{base, inner}
 }
 
 // untracked returns the rules that exempt the VTEP's datagrams from conntrack where the firewall allows it.
 func untracked(addresses []netip.Addr, port uint16) hostrules.Part {
-	part := hostrules.Part{Sets: map[string]nftables.SetDatatype{}, Chains: []hostrules.Chain{{
-		Name: "in_bridged", Type: nftables.ChainTypeFilter, Hook: nftables.ChainHookInput, Priority: nftables.ChainPriorityRef(beforeFirewall),
-		Rules: func(w *hostrules.Writer) {
-			skipOthers(w, port)
-			for _, a := range addresses {
-				f := flows{a, true}
-				w.Rule("check whether VXLAN of this peer passes the firewall behind a bridge",
-					f.isVXLAN(port), fromBridge(), f.in(checked, false), f.put(checked, checkEvery), f.put(pending, pendingTime))
-			}
-		},
-	}}}
+	part := hostrules.Part{Sets: map[string]nftables.SetDatatype{}}
+	part.Chains = forPort("in_bridged", nftables.ChainHookInput, beforeFirewall, port, func(w *hostrules.Writer) {
+		for _, a := range addresses {
+			f := flows{a, true}
+			w.Rule("check whether VXLAN of this peer passes the firewall behind a bridge",
+				fromBridge(), f.isVXLAN(), f.in(checked, false), f.put(checked, checkEvery), f.put(pending, pendingTime))
+		}
+	})
 	for _, d := range []struct {
 		incoming      bool
 		before, after *nftables.ChainHook
 	}{{true, nftables.ChainHookPrerouting, nftables.ChainHookInput}, {false, nftables.ChainHookOutput, nftables.ChainHookPostrouting}} {
-		part.Chains = append(part.Chains, hostrules.Chain{
-			Name: direction(d.incoming), Type: nftables.ChainTypeFilter, Hook: d.before, Priority: nftables.ChainPriorityRef(beforeFirewall),
-			Rules: func(w *hostrules.Writer) {
-				skipOthers(w, port)
-				for _, a := range addresses {
-					f := flows{a, d.incoming}
-					w.Rule("VXLAN bypasses conntrack if the firewall allows it", f.isVXLAN(port), w.Jump(f.chain()))
-				}
-			},
-		}, hostrules.Chain{
-			Name: direction(d.incoming) + "_passed", Type: nftables.ChainTypeFilter, Hook: d.after, Priority: nftables.ChainPriorityRef(afterFirewall),
-			Rules: func(w *hostrules.Writer) {
-				skipOthers(w, port)
-				for _, a := range addresses {
-					f := flows{a, d.incoming}
-					w.Rule("VXLAN of this peer passes the firewall: keep its mode",
-						f.isVXLAN(port), f.in(pending, true), f.remove(pending), f.remove(blocked), f.in(tracked, true), f.put(tracked, trackedTime))
-				}
-			},
+		before := forPort(direction(d.incoming), d.before, beforeFirewall, port, func(w *hostrules.Writer) {
+			for _, a := range addresses {
+				f := flows{a, d.incoming}
+				w.Rule("VXLAN bypasses conntrack if the firewall allows it", f.isVXLAN(), w.Jump(f.chain()))
+			}
 		})
+		after := forPort(direction(d.incoming)+"_passed", d.after, afterFirewall, port, func(w *hostrules.Writer) {
+			for _, a := range addresses {
+				f := flows{a, d.incoming}
+				w.Rule("VXLAN of this peer passes the firewall: keep its mode",
+					f.isVXLAN(), f.in(pending, true), f.remove(pending), f.remove(blocked), f.in(tracked, true), f.put(tracked, trackedTime))
+			}
+		})
+		part.Chains = slices.Concat(part.Chains, before, after)
 		for _, a := range addresses {
 			f := flows{a, d.incoming}
 			if slices.ContainsFunc(part.Chains, func(c hostrules.Chain) bool { return c.Name == f.chain() }) {

@@ -13,6 +13,7 @@ import (
 
 const (
 	forwardChain   = "apart"
+	transitChain   = "no_transit"
 	publishedChain = "published" // jumps to the DNAT rules of each network
 
 	// These verdict maps dispatch from a device to its network's chains, so the number of rules per packet does not
@@ -42,14 +43,8 @@ func (b *builder) bridged(networks []*Network, noTransit Families, sourcePorts m
 		findPort(r)
 	})
 	b.nat("from_host", nftables.ChainHookOutput, nftables.ChainPriorityNATDest, nil, findPort)
-	b.filter("loopback", nftables.ChainHookPrerouting, nftables.ChainPriorityRaw, nil, closeLoopback)
-	b.filter(forwardChain, nftables.ChainHookForward, nftables.ChainPriorityFilter, nil, func(r *nft.Rules) {
-		admitSYN(r, bridgedPart, "from", from(anyGateway))
-		admitSYN(r, bridgedPart, "to", to(anyGateway))
-		allowCloudDNS(r, from(anyGateway))
-		r.Add("from a network", dispatch(expr.MetaKeyIIFNAME, fromNetwork))
-		r.Add("to a network", dispatch(expr.MetaKeyOIFNAME, toNetwork))
-	})
+	b.closeLoopback()
+	b.filterForwarded(noTransit)
 	b.nat("addresses", nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource, nil, func(r *nft.Rules) {
 		r.Add("to a network", dispatch(expr.MetaKeyOIFNAME, intoNetwork))
 	})
@@ -65,7 +60,6 @@ func (b *builder) bridged(networks []*Network, noTransit Families, sourcePorts m
 		}
 	})
 	b.protectFlows(bridgedPart)
-	b.closeTransit(noTransit)
 	b.chain(publishedChain, publishing, func(r *nft.Rules) {
 		for _, chain := range publishing {
 			r.Add("published ports of a network", nft.Jump(chain))
@@ -91,28 +85,58 @@ func (b *builder) bridged(networks []*Network, noTransit Families, sourcePorts m
 
 // closeLoopback replaces the kernel's check for 127.0.0.0/8, which route_localnet turns off on the gateway interfaces. It runs
 // before conntrack, so it does not see the 127.0.0.1 that a reply gets back.
-func closeLoopback(r *nft.Rules) {
-	for _, f := range []address{nft.Destination, nft.Source} {
-		r.Add("count under the network", from(anyGateway), within(f, localnet), dispatch(expr.MetaKeyIIFNAME, fromNetwork))
-		r.Add(loopbackComment, from(anyGateway), within(f, localnet), drop)
+func (b *builder) closeLoopback() {
+	const closed = "loopback_rules"
+	b.filter("loopback", nftables.ChainHookPrerouting, nftables.ChainPriorityRaw, nil, func(r *nft.Rules) {
+		for _, f := range []address{nft.Destination, nft.Source} {
+			r.Add("127.0.0.0/8 from a container", within(f, localnet), from(anyGateway), nft.Jump(closed))
+		}
+	})
+	b.chain(closed, nil, func(r *nft.Rules) {
+		r.Add("count under the network", dispatch(expr.MetaKeyIIFNAME, fromNetwork))
+		r.Add(loopbackComment, drop)
+	})
+}
+
+// filterForwarded adds the base chain for the packets that the host routes.
+//
+// Most packets leave it early. Not every established connection may: one to another network or to the metadata service can be older than
+// the rule that forbids it.
+func (b *builder) filterForwarded(noTransit Families) {
+	const synChain = "clamp_mss"
+	closesTransit := noTransit != Families{}
+	cloudDNS := b.allowCloudDNS("cloud_dns")
+	b.filter(forwardChain, nftables.ChainHookForward, nftables.ChainPriorityFilter, closesTransit, func(r *nft.Rules) {
+		r.Add("SYN", nft.SYN(), nft.Jump(synChain))
+		r.Add("established, and not from a container", nft.Not(from(anyGateway)), established, accept)
+		for _, family := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
+			r.Add("established egress", notToMetadata(family), nft.Not(to(anyGateway)), established, accept)
+		}
+		r.Add("DNS", from(anyGateway), cloudDNS)
+		r.Add("from a network", dispatch(expr.MetaKeyIIFNAME, fromNetwork))
+		r.Add("to a network", dispatch(expr.MetaKeyOIFNAME, toNetwork))
+		if closesTransit {
+			r.Add("neither from nor to a container", nft.Not(from(anyGateway)), nft.Not(to(anyGateway)), nft.Jump(transitChain))
+		}
+	})
+	b.chain(synChain, nil, func(r *nft.Rules) {
+		admitSYN(r, bridgedPart, "from", from(anyGateway))
+		admitSYN(r, bridgedPart, "to", to(anyGateway))
+	})
+	if closesTransit {
+		b.closeTransit(noTransit)
 	}
 }
 
 // closeTransit keeps a host that forwards only for its containers from routing between its other interfaces.
 func (b *builder) closeTransit(f Families) {
-	if f == (Families{}) {
-		return
-	}
 	const iifKind, oifKind expr.MetaKey = 26, 27 // NFT_META_IIFKIND and NFT_META_OIFKIND, of Linux 5.1
 	countAndDrop := b.counter("transit_closed")
-	b.filter("transit", nftables.ChainHookForward, nftables.ChainPriorityFilter, f, func(r *nft.Rules) {
-		r.Add("from containers", from(anyGateway), accept)
-		r.Add("to containers", to(anyGateway), accept)
+	b.chain(transitChain, f, func(r *nft.Rules) {
 		r.Add("br_netfilter shows bridged packets here", nft.Device(iifKind, "bridge"), nft.Device(oifKind, "bridge"), accept)
 		// Docker may start while no overlayd runs to remove this chain.
 		r.Add("from Docker's containers", from("docker*"), accept)
 		r.Add("from Docker's containers", from("br-*"), accept)
-		r.Add("replies", established, accept)
 		r.Add("ports that other programs publish", afterDNAT, accept)
 		if f.IPv4 {
 			r.Add("this host is no router: set net.ipv4.ip_forward=1 to make it one", nft.OfFamily(netip.IPv4Unspecified()), countAndDrop)

@@ -110,13 +110,28 @@ func admitSYN(r *nft.Rules, p part, direction string, match []expr.Any) {
 	r.Add("clamp the MSS "+direction+" containers to the route", match, nft.SYN(), halfClosed(p).Statement(), nft.ClampMSS())
 }
 
-// allowCloudDNS precedes the chain "from", because the resolver of a cloud shares its address with the metadata service.
-func allowCloudDNS(r *nft.Rules, match []expr.Any) {
+// allowCloudDNS adds a chain that accepts DNS queries for the resolver of a cloud, and returns a rule that jumps there. The rule must
+// precede the chain "from", because that resolver shares its address with the metadata service.
+func (b *builder) allowCloudDNS(name string) (jump []expr.Any) {
+	b.chain(name, nil, func(r *nft.Rules) {
+		for _, p := range metadata {
+			for _, protocol := range []byte{unix.IPPROTO_UDP, unix.IPPROTO_TCP} {
+				r.Add("allow DNS to the cloud resolver", within(nft.Destination, p), nft.Protocol(protocol), nft.Not(untracked), accept)
+			}
+		}
+	})
+	return slices.Concat(nft.ToPort(dnsPort), nft.Jump(name))
+}
+
+// notToMetadata matches the packets of one family whose destination is no metadata service.
+func notToMetadata(family netip.Addr) []expr.Any {
+	match := nft.OfFamily(family)
 	for _, p := range metadata {
-		for _, protocol := range []byte{unix.IPPROTO_UDP, unix.IPPROTO_TCP} {
-			r.Add("allow DNS to the cloud resolver", match, within(nft.Destination, p), toPort(protocol, dnsPort), nft.Not(untracked), accept)
+		if p.Addr().Is4() == family.Is4() {
+			match = append(match, nft.Not(nft.Destination(family).Within(p))...)
 		}
 	}
+	return match
 }
 
 // masqueradeEgress gives packets from a prefix the host's address, unless they stay on the host or enter a network.
@@ -138,7 +153,8 @@ func halfClosed(p part) nft.Timeouts {
 func (b *builder) protectFlows(p part) {
 	b.Timeouts = append(b.Timeouts, halfClosed(p))
 	countAndDrop := b.counter(p.name("stray_resets"))
-	b.filter(p.name("output"), nftables.ChainHookOutput, nftables.ChainPriorityFilter, nil, func(r *nft.Rules) {
+	output := filterChain(p.name("output"), nftables.ChainHookOutput, nftables.ChainPriorityFilter)
+	b.filterSome(output, "SYN or RST", nft.SYNOrReset(), nil, func(r *nft.Rules) {
 		r.Add("from this host to a published port", nft.SYN(), afterDNAT, halfClosed(p).Statement())
 		r.Add("do not reset a translated connection for a stray segment", nft.StrayReset(), nft.Not(to("lo")), countAndDrop)
 	})

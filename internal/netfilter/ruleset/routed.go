@@ -32,12 +32,13 @@ func (b *builder) routed(n *Network) {
 			r.Add("to the network", match, nft.Jump(n.name("to")))
 		}
 	})
+	cloudDNS := b.allowCloudDNS(n.name("cloud_dns"))
 	b.chain(n.name("leave"), where, func(r *nft.Rules) {
 		admitSYN(r, n.part(), "from", nil)
 		for _, match := range goes {
 			r.Add("within the network", match, accept)
 		}
-		allowCloudDNS(r, nil)
+		r.Add("DNS", cloudDNS)
 		r.Add("from the network", nft.Jump(n.name("from")))
 	})
 	// The rules of kube-proxy and of the operator come first.

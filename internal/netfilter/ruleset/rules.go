@@ -73,7 +73,20 @@ func (b *builder) chain(name string, inputs any, rules func(*nft.Rules)) {
 }
 
 func (b *builder) filter(name string, hook *nftables.ChainHook, priority *nftables.ChainPriority, inputs any, rules func(*nft.Rules)) {
-	b.Chains = append(b.Chains, nft.Chain{Chain: nft.BaseChain(name, nftables.ChainTypeFilter, hook, priority), Inputs: inputs, Rules: rules})
+	b.Chains = append(b.Chains, nft.Chain{Chain: filterChain(name, hook, priority), Inputs: inputs, Rules: rules})
+}
+
+// filterSome is filter for rules that concern few packets. The base chain has one rule, which jumps to them if match holds.
+func (b *builder) filterSome(base nftables.Chain, comment string, match []expr.Any, inputs any, rules func(*nft.Rules)) {
+	inner := base.Name + "_rules"
+	b.Chains = append(b.Chains, nft.Chain{Chain: base, Inputs: match, Rules: func(r *nft.Rules) {
+		r.Add(comment, match, nft.Jump(inner))
+	}})
+	b.chain(inner, inputs, rules)
+}
+
+func filterChain(name string, hook *nftables.ChainHook, priority *nftables.ChainPriority) nftables.Chain {
+	return nft.BaseChain(name, nftables.ChainTypeFilter, hook, priority)
 }
 
 func (b *builder) nat(name string, hook *nftables.ChainHook, priority *nftables.ChainPriority, inputs any, rules func(*nft.Rules)) {
@@ -152,6 +165,12 @@ func is(f address, a netip.Addr) []expr.Any {
 
 func toPort(protocol byte, port uint16) []expr.Any {
 	return append(nft.Protocol(protocol), nft.DestinationPort().Is(nft.U16(port)...)...)
+}
+
+var sourcePort = nft.Transport(0, 2)
+
+func fromPort(protocol byte, port uint16) []expr.Any {
+	return append(nft.Protocol(protocol), sourcePort.Is(nft.U16(port)...)...)
 }
 
 // behind returns a priority after another one, or before it if n is negative.

@@ -17,6 +17,12 @@ import (
 // containerDevices are the interfaces behind which overlayd and the usual runtimes have containers.
 var containerDevices = []string{anyGateway, anyVeth, "cali*", "virbr*", "docker*", "br-*", "podman*", "cni*", "nerdctl*", "lxcbr*", "lxdbr*"}
 
+// fromHost is "fib saddr type local".
+var fromHost = nft.Equal(
+	&expr.Fib{Register: 1, ResultADDRTYPE: true, FlagSADDR: true},
+	binary.NativeEndian.AppendUint32(nil, unix.RTN_LOCAL),
+)
+
 // forwardedTag is the class 6f76:1. A packet has it as its priority only while it passes SNAT. Unlike the bits of the mark, no other
 // program depends on that field.
 const forwardedTag = 0x6f76_0001
@@ -29,15 +35,17 @@ func (b *builder) guardVXLANPort(c *Cluster, uplinks []string) {
 		return
 	}
 	vxlan, nodes := toPort(unix.IPPROTO_UDP, c.VXLANPort), b.list(clusterPart.name("nodes"), c.Nodes)
-	fromHost := nft.Equal(&expr.Fib{Register: 1, ResultADDRTYPE: true, FlagSADDR: true}, binary.NativeEndian.AppendUint32(nil, unix.RTN_LOCAL))
 	countAndDrop, tag := b.counter(clusterPart.name(vxlanPortClosed)), binary.NativeEndian.AppendUint32(nil, forwardedTag)
 	setPriority := func(value []byte) []expr.Any {
 		return []expr.Any{&expr.Immediate{Register: 1, Data: value}, &expr.Meta{Key: expr.MetaKeyPRIORITY, SourceRegister: true, Register: 1}}
 	}
 	inputs := []any{c.VXLANPort, nodes, uplinks}
+	filter := func(name string, hook *nftables.ChainHook, priority *nftables.ChainPriority, rules func(*nft.Rules)) {
+		b.filterSome(filterChain(clusterPart.name(name), hook, priority), "for the VXLAN port", nft.ToPort(c.VXLANPort), inputs, rules)
+	}
 
 	// It precedes the conntrack trial of package hostnet, which would blame the drop on the node whose address was forged.
-	b.filter(clusterPart.name("prerouting"), nftables.ChainHookPrerouting, behind(nftables.ChainPriorityConntrackDefrag, -1), inputs, func(r *nft.Rules) {
+	filter("prerouting", nftables.ChainHookPrerouting, behind(nftables.ChainPriorityConntrackDefrag, -1), func(r *nft.Rules) {
 		for _, l := range nodes {
 			l.add(r, "VXLAN from the address of a node", nft.Source, slices.Concat(vxlan, nft.Jump(clusterPart.name("spoofed"))))
 		}
@@ -52,7 +60,7 @@ func (b *builder) guardVXLANPort(c *Cluster, uplinks []string) {
 			r.Add(why, from(device), noRouteBack, countAndDrop)
 		}
 	})
-	b.filter(clusterPart.name("before_snat"), nftables.ChainHookPostrouting, behind(nftables.ChainPriorityNATSource, -1), inputs, func(r *nft.Rules) {
+	filter("before_snat", nftables.ChainHookPostrouting, behind(nftables.ChainPriorityNATSource, -1), func(r *nft.Rules) {
 		r.Add("VXLAN that this host forwards", vxlan, nft.Not(fromHost), nft.Jump(clusterPart.name("forwarded")))
 	})
 	b.chain(clusterPart.name("forwarded"), inputs, func(r *nft.Rules) {
@@ -61,7 +69,7 @@ func (b *builder) guardVXLANPort(c *Cluster, uplinks []string) {
 			l.add(r, "tag it if it is for a node", nft.Destination, setPriority(tag))
 		}
 	})
-	b.filter(clusterPart.name("after_snat"), nftables.ChainHookPostrouting, behind(nftables.ChainPriorityNATSource, 1), inputs, func(r *nft.Rules) {
+	filter("after_snat", nftables.ChainHookPostrouting, behind(nftables.ChainPriorityNATSource, 1), func(r *nft.Rules) {
 		tagged := slices.Concat(vxlan, nft.Meta(expr.MetaKeyPRIORITY, tag...))
 		r.Add("the VXLAN port of the nodes is closed to containers", tagged, fromHost, countAndDrop)
 		r.Add("remove the tag", tagged, setPriority(make([]byte, len(tag))))
@@ -76,38 +84,15 @@ func (b *builder) confine(u *Underlay) {
 	check, countAndDrop := underlayPart.name("check"), b.counter(underlayPart.name("left"))
 	peers := b.list(underlayPart.name("peers"), u.Peers)
 	exempt := b.list(underlayPart.name("exempt"), u.Exempt)
-	inputs := []any{u.Interfaces, u.Limited, u.Prefixes, exempt, u.Addresses, peers, u.VXLANPort, u.GossipPort}
-	fromHost := nft.Equal(&expr.Fib{Register: 1, ResultADDRTYPE: true, FlagSADDR: true}, binary.NativeEndian.AppendUint32(nil, unix.RTN_LOCAL))
-	const why = " may leave only by the interfaces of the underlay"
-	sourcePort := nft.Field{Base: expr.PayloadBaseTransportHeader, Size: 2}
+	inputs := []any{u.Interfaces, u.Limited, u.Prefixes, exempt, u.Addresses, peers, u.VXLANPort, u.GossipPort, u.ControlPort}
 	// It runs before SNAT, and after the chains that may route a packet again.
 	b.filter(underlayPart.name("postrouting"), nftables.ChainHookPostrouting, nftables.ChainPriorityFilter, inputs, func(r *nft.Rules) {
-		for _, device := range append(slices.Clip(u.Interfaces), "lo") {
-			if !slices.Contains(u.Limited, device) {
-				r.Add("by the underlay", to(device), accept)
-				continue
-			}
-			for _, p := range u.Prefixes {
-				r.Add("by the underlay", to(device), within(nft.Destination, p.Masked()), accept)
-			}
-			for _, everyone := range []netip.Addr{netip.AddrFrom4([4]byte{255, 255, 255, 255}), netip.IPv6LinkLocalAllNodes()} {
-				r.Add("a beacon stays on the link", to(device), is(nft.Destination, everyone), accept)
-			}
-		}
+		r.Add("no port of overlayd", u.otherPorts(), accept)
+		u.acceptByInterface(r)
 		for _, l := range exempt {
 			l.add(r, "VXLAN to a peer of a static network", nft.Destination, slices.Concat(toPort(unix.IPPROTO_UDP, u.VXLANPort), accept))
 		}
-		for _, a := range u.Addresses {
-			if u.VXLANPort != 0 {
-				r.Add("VXLAN"+why, is(nft.Source, a), toPort(unix.IPPROTO_UDP, u.VXLANPort), countAndDrop)
-			}
-		}
-		if u.GossipPort != 0 { // gossip also answers at addresses that it has only observed
-			for _, protocol := range []byte{unix.IPPROTO_UDP, unix.IPPROTO_TCP} {
-				r.Add("gossip"+why, toPort(protocol, u.GossipPort), fromHost, countAndDrop)
-				r.Add("gossip"+why, nft.Protocol(protocol), sourcePort.Is(nft.U16(u.GossipPort)...), fromHost, countAndDrop)
-			}
-		}
+		u.dropVXLANAndGossip(r, countAndDrop)
 		// Connections take the default route's source while the underlay is down. A host that is about to join is no peer yet.
 		for _, l := range peers {
 			l.add(r, "from this host to a node", nft.Destination, slices.Concat(fromHost, nft.Jump(check)))
@@ -115,10 +100,54 @@ func (b *builder) confine(u *Underlay) {
 	})
 	b.chain(check, u.ControlPort, func(r *nft.Rules) {
 		if u.ControlPort != 0 {
-			r.Add("control traffic"+why, toPort(unix.IPPROTO_TCP, u.ControlPort), countAndDrop)
-			r.Add("control traffic"+why, nft.Protocol(unix.IPPROTO_TCP), sourcePort.Is(nft.U16(u.ControlPort)...), countAndDrop)
+			r.Add("control traffic"+onlyByUnderlay, toPort(unix.IPPROTO_TCP, u.ControlPort), countAndDrop)
+			r.Add("control traffic"+onlyByUnderlay, fromPort(unix.IPPROTO_TCP, u.ControlPort), countAndDrop)
 		}
 	})
+}
+
+const onlyByUnderlay = " may leave only by the interfaces of the underlay"
+
+// otherPorts matches the packets that no rule of confine can drop.
+func (u *Underlay) otherPorts() []expr.Any {
+	match := nft.Not(nft.ToPort(u.VXLANPort))
+	for _, field := range []nft.Field{nft.DestinationPort(), sourcePort} {
+		for _, port := range []uint16{u.GossipPort, u.ControlPort} {
+			match = append(match, nft.Not(field.Is(nft.U16(port)...))...)
+		}
+	}
+	return match
+}
+
+// acceptByInterface accepts what leaves by the underlay. A limited interface belongs to it only for some destinations.
+func (u *Underlay) acceptByInterface(r *nft.Rules) {
+	for _, device := range append(slices.Clip(u.Interfaces), "lo") {
+		if !slices.Contains(u.Limited, device) {
+			r.Add("by the underlay", to(device), accept)
+			continue
+		}
+		for _, p := range u.Prefixes {
+			r.Add("by the underlay", to(device), within(nft.Destination, p.Masked()), accept)
+		}
+		for _, everyone := range []netip.Addr{netip.AddrFrom4([4]byte{255, 255, 255, 255}), netip.IPv6LinkLocalAllNodes()} {
+			r.Add("a beacon stays on the link", to(device), is(nft.Destination, everyone), accept)
+		}
+	}
+}
+
+// dropVXLANAndGossip drops them for every destination, because gossip also answers at addresses that it has only observed.
+func (u *Underlay) dropVXLANAndGossip(r *nft.Rules, countAndDrop []expr.Any) {
+	if u.VXLANPort != 0 {
+		for _, a := range u.Addresses {
+			r.Add("VXLAN"+onlyByUnderlay, is(nft.Source, a), toPort(unix.IPPROTO_UDP, u.VXLANPort), countAndDrop)
+		}
+	}
+	if u.GossipPort != 0 {
+		for _, protocol := range []byte{unix.IPPROTO_UDP, unix.IPPROTO_TCP} {
+			r.Add("gossip"+onlyByUnderlay, toPort(protocol, u.GossipPort), fromHost, countAndDrop)
+			r.Add("gossip"+onlyByUnderlay, fromPort(protocol, u.GossipPort), fromHost, countAndDrop)
+		}
+	}
 }
 
 // blockEncrypted stands in for the routes of encrypted subnets: see RemoveRoutes. Destinations in except have routes of their own.
