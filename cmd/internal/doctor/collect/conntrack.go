@@ -70,7 +70,8 @@ func snatRules(host *facts.Namespace) map[string]string {
 	}
 	for _, r := range host.PredictableSNAT() {
 		if tool := r.Base.Iptables(); tool != "" && len(out) < most {
-			line, _ := exec.Command(tool, "-w", "1", "-t", "nat", "-S", r.Chain, strconv.Itoa(r.Number)).Output() // the fix then names only the rule
+			// If the command fails, the fix names only the rule.
+			line, _ := exec.Command(tool, "-w", "1", "-t", "nat", "-S", r.Chain, strconv.Itoa(r.Number)).Output()
 			out[r.String()] = string(line)
 		}
 	}

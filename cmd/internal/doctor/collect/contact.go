@@ -22,7 +22,11 @@ func Reach(ctx context.Context, control netip.AddrPort, answers func() bool) fac
 		for range tries { // a lossy path rarely loses all
 			go func() { weak <- dial(ctx, control, 0) }()
 			go func() {
-				weak <- map[bool]facts.Contact{true: facts.Pings, false: facts.Silent}[echo(control.Addr(), smallest) == nil]
+				if err := echo(control.Addr(), smallest); err != nil {
+					weak <- facts.Silent
+					return
+				}
+				weak <- facts.Pings
 			}()
 		}
 	})

@@ -45,7 +45,8 @@ func Details(s *facts.Snapshot) {
 	s.Host.Firewall, err = firewall.Read(nil)
 	switch {
 	case errors.Is(err, os.ErrPermission):
-		s.Skip("Left out without root: firewall and NAT rules, MSS clamps, containers, the VXLAN devices of a Swarm, who fills the conntrack table, and probes by TCP.")
+		s.Skip("Left out without root: firewall and NAT rules, MSS clamps, containers, the VXLAN devices of a Swarm, " +
+			"who fills the conntrack table, and probes by TCP.")
 	case err != nil:
 		s.Skip("Left out: firewall and NAT rules: %v.", err)
 	}

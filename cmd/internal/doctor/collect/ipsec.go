@@ -27,9 +27,19 @@ func ipsecPolicies() (out []facts.IPsecPolicy) {
 	}
 	policies, _ := netlink.XfrmPolicyList(netlink.FAMILY_ALL) // a kernel may lack IPsec
 	for _, p := range policies {
-		if p.Dir <= netlink.XFRM_DIR_OUT && p.Mark == nil && p.Ifid == 0 && (p.Proto == 0 || p.Proto == unix.IPPROTO_UDP) &&
-			(p.Action != netlink.XFRM_POLICY_ALLOW || len(p.Tmpls) > 0 && !hasSAs()) {
-			out = append(out, facts.IPsecPolicy{Outgoing: p.Dir == netlink.XFRM_DIR_OUT, Src: prefix(p.Src), Dst: prefix(p.Dst), Port: uint16(p.DstPort)})
+		forHostTraffic := p.Dir <= netlink.XFRM_DIR_OUT && p.Mark == nil && p.Ifid == 0
+		coversUDP := p.Proto == 0 || p.Proto == unix.IPPROTO_UDP
+		if !forHostTraffic || !coversUDP {
+			continue
+		}
+		blocks, needsSA := p.Action != netlink.XFRM_POLICY_ALLOW, len(p.Tmpls) > 0
+		if blocks || needsSA && !hasSAs() {
+			out = append(out, facts.IPsecPolicy{
+				Outgoing: p.Dir == netlink.XFRM_DIR_OUT,
+				Src:      prefix(p.Src),
+				Dst:      prefix(p.Dst),
+				Port:     uint16(p.DstPort),
+			})
 		}
 	}
 	return out

@@ -57,9 +57,11 @@ func newDevice(l netlink.Link, raw nft.Attrs) device {
 		Index: a.Index, Name: a.Name, Kind: l.Type(), MAC: a.HardwareAddr.String(), MTU: a.MTU, Master: a.MasterIndex,
 		Up: a.RawFlags&unix.IFF_UP != 0, Carrier: a.RawFlags&unix.IFF_LOWER_UP != 0,
 	}}
-	first := func(conf []byte) bool { return len(conf) >= 4 && binary.NativeEndian.Uint32(conf) != 0 } // forwarding comes first in both families
+	// Forwarding is the first setting in both families.
+	forwards := func(conf []byte) bool { return len(conf) >= 4 && binary.NativeEndian.Uint32(conf) != 0 }
 	families := raw.Get(unix.IFLA_AF_SPEC)
-	d.Forwards4, d.Forwards6 = first(families.Get(unix.AF_INET).Get(inetConf)), first(families.Get(unix.AF_INET6).Get(unix.IFLA_INET6_CONF))
+	d.Forwards4 = forwards(families.Get(unix.AF_INET).Get(inetConf))
+	d.Forwards6 = forwards(families.Get(unix.AF_INET6).Get(unix.IFLA_INET6_CONF))
 	const acceptRAAt = 3 * 4 // DEVCONF_ACCEPT_RA
 	if conf := families.Get(unix.AF_INET6).Get(unix.IFLA_INET6_CONF); len(conf) >= acceptRAAt+4 {
 		d.AcceptRA = int(binary.NativeEndian.Uint32(conf[acceptRAAt:]))
@@ -73,8 +75,14 @@ func newDevice(l netlink.Link, raw nft.Attrs) device {
 	case *netlink.Vxlan:
 		local, group := address(v.SrcAddr), address(v.Group)
 		d.VXLAN = &facts.VXLAN{
-			VNI: uint32(v.VxlanId), Port: uint16(v.Port), Local: local, Six: cmp.Or(local, group).Is6(), Lower: v.VtepDevIndex, Learning: v.Learning, External: v.FlowBased,
-			Own: strings.HasPrefix(a.Name, vxlans.OwnPrefix) || strings.HasPrefix(a.Alias, vxlans.OwnPrefix),
+			VNI:      uint32(v.VxlanId),
+			Port:     uint16(v.Port),
+			Local:    local,
+			Six:      cmp.Or(local, group).Is6(),
+			Lower:    v.VtepDevIndex,
+			Learning: v.Learning,
+			External: v.FlowBased,
+			Own:      strings.HasPrefix(a.Name, vxlans.OwnPrefix) || strings.HasPrefix(a.Alias, vxlans.OwnPrefix),
 		}
 	}
 	return d
@@ -88,7 +96,10 @@ func address(ip []byte) netip.Addr {
 func readShapers(host *facts.Namespace) {
 	qdiscs, _ := netlink.QdiscList(nil) // an error counts as none
 	for _, q := range qdiscs {
-		if l, s := host.Link(q.Attrs().LinkIndex), q.Attrs().Statistics; l != nil && (q.Type() == "netem" || q.Type() == "tbf") && s != nil && s.Queue != nil && s.Queue.Drops > 0 {
+		l, s := host.Link(q.Attrs().LinkIndex), q.Attrs().Statistics
+		isShaper := q.Type() == "netem" || q.Type() == "tbf"
+		hasDrops := s != nil && s.Queue != nil && s.Queue.Drops > 0
+		if l != nil && isShaper && hasDrops {
 			l.Shaper = facts.Shaper{Kind: q.Type(), Drops: s.Queue.Drops}
 		}
 	}

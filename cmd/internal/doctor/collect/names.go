@@ -25,7 +25,8 @@ const dockerTime = 3 * time.Second
 // containerName returns the hostname of a container, which for a pod is its name. A namespace that somebody has named keeps that name.
 func containerName(f nsfile.File) string {
 	base := filepath.Base(f.Path)
-	generated := strings.HasPrefix(base, "cni-") || strings.HasPrefix(base, "netns-") || len(base) >= len("00000000-0000-0000-0000-000000000000")
+	const uuidLen = len("00000000-0000-0000-0000-000000000000")
+	generated := strings.HasPrefix(base, "cni-") || strings.HasPrefix(base, "netns-") || len(base) >= uuidLen
 	if filepath.Dir(f.Path) == netnsDir && !generated {
 		return base
 	}
@@ -52,7 +53,8 @@ func containerName(f nsfile.File) string {
 // nameByMAC gives each container the name that belongs to one of its MAC addresses.
 func nameByMAC(names map[string]string, inner []*facts.Namespace) {
 	for _, n := range inner {
-		if i := slices.IndexFunc(n.Links, func(l facts.Link) bool { return l.MAC != "" && names[l.MAC] != "" }); i >= 0 && n.Role == facts.Container {
+		i := slices.IndexFunc(n.Links, func(l facts.Link) bool { return l.MAC != "" && names[l.MAC] != "" })
+		if i >= 0 && n.Role == facts.Container {
 			n.Name = names[n.Links[i].MAC]
 		}
 	}
@@ -80,8 +82,9 @@ func NameContainers(ctx context.Context, o Options, inner []*facts.Namespace) {
 	}
 	nameByMAC(names, inner)
 	byInode := (&facts.Snapshot{Inner: inner}).ByInode()
+	inIngressSandbox := func(i facts.Interface) bool { return i.Container.Name == "ingress_sbox" }
 	for _, n := range inner {
-		if n.Role == facts.Overlay && slices.ContainsFunc(n.Attached(byInode), func(i facts.Interface) bool { return i.Container.Name == "ingress_sbox" }) {
+		if n.Role == facts.Overlay && slices.ContainsFunc(n.Attached(byInode), inIngressSandbox) {
 			n.Name = "ingress" // it may have no container
 		}
 		if _, short, ok := strings.Cut(filepath.Base(n.Path), "-"); ok && n.Role == facts.Overlay { // Docker names the file 1-ID

@@ -37,7 +37,8 @@ func Resolve(ctx context.Context, text string) (Target, error) {
 	if a := all[0].Unmap(); a.IsGlobalUnicast() {
 		return Target{host, netip.AddrPortFrom(a, uint16(port))}, nil
 	}
-	return Target{}, fmt.Errorf("%s is a loopback, link-local or multicast address: give the address of another host", printable.Quote(host))
+	return Target{}, fmt.Errorf("%s is a loopback, link-local or multicast address: give the address of another host",
+		printable.Quote(host))
 }
 
 // Paths measures the paths to hosts that the user has named.
@@ -63,36 +64,59 @@ func Paths(ctx context.Context, targets []Target) []facts.Path {
 // path that carries that much costs two probes. The size is 0 if no host answers.
 func Narrowest(ctx context.Context, targets []Target, limit int) (narrowest facts.Path, silent []netip.Addr) {
 	for batch := range slices.Chunk(targets, MaxHosts) {
-		var probing sync.WaitGroup
-		paths, ways := make([]facts.Path, len(batch)), make([]*method, len(batch))
-		for i, t := range batch {
-			p := &paths[i]
-			p.Name, p.Address, p.Remote = t.Name, t.At.Addr(), *lookup(nil, t.At.Addr(), 0)
-			if p.NoRoute != "" {
-				continue
-			}
-			probing.Go(func() {
-				size := min(limit, p.Route.MTU)
-				ways[i] = answered(ctx, t.At)
-				if ways[i] != nil && ways[i].try(p.Address, size) == nil {
-					p.Carries.Size = size
-				}
-			})
-		}
-		probing.Wait()
-		for i, p := range paths {
-			if m := ways[i]; m != nil && p.Carries.Size == 0 { // they often share one narrow hop, so the first search serves the others
-				p.Carries = m.search(ctx, p.Address, min(limit, p.Route.MTU), true)
-				if m.try(p.Address, p.Carries.Size) != nil { // it has gone down during the search
-					p.Carries.Size = 0
-				}
+		// Paths often share one narrow hop. The searches run in turn, so that the first one lowers the limit for the others.
+		for _, p := range probeAtLimit(ctx, batch, limit) {
+			if p.method != nil && p.Carries.Size == 0 {
+				p.search(ctx, limit)
 			}
 			if p.Carries.Size == 0 {
 				silent = append(silent, p.Address)
-			} else if narrowest.Carries.Size == 0 || p.Carries.Size < narrowest.Carries.Size {
-				narrowest, limit = p, p.Carries.Size
+				continue
+			}
+			if narrowest.Carries.Size == 0 || p.Carries.Size < narrowest.Carries.Size {
+				narrowest, limit = p.Path, p.Carries.Size
 			}
 		}
 	}
 	return narrowest, silent
+}
+
+// probedPath is a path with the kind of probe that its host answers.
+type probedPath struct {
+	facts.Path
+	method *method // nil = there is no route, or the host answers no probe
+}
+
+// probeAtLimit tries the largest allowed size on all paths in parallel. Carries.Size stays 0 for a path that does not carry it.
+func probeAtLimit(ctx context.Context, targets []Target, limit int) []probedPath {
+	var probing sync.WaitGroup
+	paths := make([]probedPath, len(targets))
+	for i, t := range targets {
+		p := &paths[i]
+		p.Name, p.Address = t.Name, t.At.Addr()
+		p.Remote = *lookup(nil, p.Address, 0)
+		if p.NoRoute != "" {
+			continue
+		}
+		probing.Go(func() {
+			p.method = answered(ctx, t.At)
+			if p.method == nil {
+				return
+			}
+			size := min(limit, p.Route.MTU)
+			if err := p.method.try(p.Address, size); err == nil {
+				p.Carries.Size = size
+			}
+		})
+	}
+	probing.Wait()
+	return paths
+}
+
+// search measures the path up to limit. It leaves the size 0 if the host has gone down during the search.
+func (p *probedPath) search(ctx context.Context, limit int) {
+	p.Carries = p.method.search(ctx, p.Address, min(limit, p.Route.MTU), true)
+	if err := p.method.try(p.Address, p.Carries.Size); err != nil {
+		p.Carries.Size = 0
+	}
 }

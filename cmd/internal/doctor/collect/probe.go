@@ -49,7 +49,10 @@ func methods(port uint16) []method {
 	}
 	all := []method{{name: "ping", send: echo}}
 	for _, p := range ports {
-		all = append(all, method{name: fmt.Sprint("SYNs to TCP port ", p), send: func(to netip.Addr, size int) error { return syn(netip.AddrPortFrom(to, p), size) }})
+		all = append(all, method{
+			name: fmt.Sprint("SYNs to TCP port ", p),
+			send: func(to netip.Addr, size int) error { return syn(netip.AddrPortFrom(to, p), size) },
+		})
 	}
 	return append(all, method{"UDP to a closed port", closedPort, true})
 }
@@ -74,14 +77,20 @@ func exchange(kind, protocol int, to netip.AddrPort, payload []byte, isAnswer fu
 		return err
 	}
 	defer unix.Close(fd)
-	if err := cmp.Or(unix.SetsockoptInt(fd, level, discover, unix.IP_PMTUDISC_PROBE), unix.SetsockoptInt(fd, level, report, 1), unix.Connect(fd, address)); err != nil {
+	err = cmp.Or(
+		unix.SetsockoptInt(fd, level, discover, unix.IP_PMTUDISC_PROBE),
+		unix.SetsockoptInt(fd, level, report, 1),
+		unix.Connect(fd, address),
+	)
+	if err != nil {
 		return err
 	}
 	if _, err := unix.Write(fd, payload); err != nil {
 		return err
 	}
 	for buf, end := make([]byte, smallest), time.Now().Add(probeWait); time.Now().Before(end); {
-		_, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, max(0, int(time.Until(end).Milliseconds()))+1) // Read has the result
+		timeout := max(0, int(time.Until(end).Milliseconds())) + 1
+		_, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, timeout) // Read has the result
 		n, err := unix.Read(fd, buf)
 		if err != nil && err != unix.EAGAIN {
 			return err
@@ -106,8 +115,9 @@ func echo(to netip.Addr, size int) (err error) {
 	}
 	binary.BigEndian.PutUint64(b[4:], rand.Uint64())
 	header.ICMP(b).SetChecksum(^checksum.Fold(checksum.Sum(b, 0))) // the kernel computes the ICMPv6 checksum itself
+	isReply := func(a []byte) bool { return a[0] != b[0] && bytes.Equal(a[6:12], b[6:12]) }
 	for _, kind := range []int{unix.SOCK_RAW, unix.SOCK_DGRAM} {
-		err = exchange(kind, protocol, netip.AddrPortFrom(to, 0), b, func(a []byte) bool { return a[0] != b[0] && bytes.Equal(a[6:12], b[6:12]) })
+		err = exchange(kind, protocol, netip.AddrPortFrom(to, 0), b, isReply)
 		if !errors.Is(err, os.ErrPermission) {
 			break
 		}
@@ -137,7 +147,8 @@ func syn(to netip.AddrPort, size int) error {
 // closedPort needs no privilege.
 func closedPort(to netip.Addr, size int) error {
 	const traceroute = 33434
-	err := exchange(unix.SOCK_DGRAM, 0, netip.AddrPortFrom(to, traceroute), make([]byte, size-ipLen(to)-header.UDPLen), func([]byte) bool { return true })
+	payload := make([]byte, size-ipLen(to)-header.UDPLen)
+	err := exchange(unix.SOCK_DGRAM, 0, netip.AddrPortFrom(to, traceroute), payload, func([]byte) bool { return true })
 	if errors.Is(err, unix.ECONNREFUSED) {
 		return nil
 	}

@@ -36,7 +36,10 @@ func lookup(locals []netip.Addr, to netip.Addr, port uint16) *facts.Remote {
 	r.Route.MTU = min(r.Route.MTU, header.MaxIPPacket)
 	if err != nil {
 		r.NoRoute = err.Error()
-	} else if routes, _ := netlink.RouteGetWithOptions(to.AsSlice(), &netlink.RouteGetOptions{SrcAddr: r.Route.Src.AsSlice()}); len(routes) > 0 {
+		return r
+	}
+	routes, _ := netlink.RouteGetWithOptions(to.AsSlice(), &netlink.RouteGetOptions{SrcAddr: r.Route.Src.AsSlice()})
+	if len(routes) > 0 {
 		r.Hop = cmp.Or(address(routes[0].Gw), to)
 	}
 	return r
@@ -65,48 +68,74 @@ func Peers(s *facts.Snapshot, peers []netip.Addr) {
 
 // probeRemotes probes the hosts to which other programs' VXLAN devices send.
 func probeRemotes(ctx context.Context, s *facts.Snapshot) map[netip.Addr]*facts.Remote {
-	out, ports := map[netip.Addr]*facts.Remote{}, map[netip.Addr][]uint16{}
+	set := remoteSet{remotes: map[netip.Addr]*facts.Remote{}, ports: map[netip.Addr][]uint16{}}
 	for _, n := range s.Namespaces() {
-		for _, l := range n.Tunnels() {
-			var locals []netip.Addr
-			if s.Host.Owner(l.VXLAN.Local) != nil {
-				locals = append(locals, l.VXLAN.Local)
-			}
-			for _, to := range n.Remotes(l.Index) {
-				if out[to] == nil && s.Host.Owner(to) == nil {
-					out[to] = lookup(locals, to, l.VXLAN.Port)
-				}
-				if out[to] != nil && out[to].NoRoute == "" && l.Up && !slices.Contains(ports[to], l.VXLAN.Port) {
-					ports[to] = append(ports[to], l.VXLAN.Port)
-				}
-			}
+		for _, tunnel := range n.Tunnels() {
+			set.add(&s.Host, tunnel, n.Remotes(tunnel.Index))
 		}
 	}
 	var (
 		probing  sync.WaitGroup
 		searches atomic.Int32
 	)
-	for _, to := range sample(slices.Collect(maps.Keys(ports)), MaxHosts) {
-		r := out[to]
+	for _, to := range sample(slices.Collect(maps.Keys(set.ports)), MaxHosts) {
+		r := set.remotes[to]
 		probing.Go(func() {
-			var asking sync.WaitGroup
-			asking.Go(func() {
-				r.Refused = slices.DeleteFunc(ports[to], func(port uint16) bool { return !refuses(netip.AddrPortFrom(to, port)) })
-			})
-			ping := methods(0)[0]
-			r.Answers = ping.try(to, smallest) == nil
-			if r.Answers && ping.try(to, r.Route.MTU) != nil && searches.Add(1) <= fewSearches {
-				if m := ping.search(ctx, to, r.Route.MTU, true); m.Size < r.Route.MTU {
-					r.Carries = m
-				}
-			}
-			asking.Wait()
-			e := s.Host.Neighbor(r.Route.Index, r.Hop)
-			r.HopSilent = e != nil && e.Static() && !r.Answers && r.Hop == to
+			r.Refused = slices.DeleteFunc(set.ports[to], func(port uint16) bool { return !refuses(netip.AddrPortFrom(to, port)) })
+		})
+		probing.Go(func() {
+			pingRemote(ctx, to, r, &searches)
+			hop := s.Host.Neighbor(r.Route.Index, r.Hop)
+			r.HopSilent = hop != nil && hop.Static() && !r.Answers && r.Hop == to
 		})
 	}
 	probing.Wait()
-	return out
+	return set.remotes
+}
+
+// remoteSet holds the remote VTEPs of some VXLAN devices.
+type remoteSet struct {
+	remotes map[netip.Addr]*facts.Remote
+	ports   map[netip.Addr][]uint16 // the VXLAN ports to probe; only remotes with a route and a device that is up have any
+}
+
+// add looks up the routes to the remotes of a VXLAN device. It skips the host's own addresses.
+func (s remoteSet) add(host *facts.Namespace, tunnel *facts.Link, remotes []netip.Addr) {
+	var locals []netip.Addr
+	if host.Owner(tunnel.VXLAN.Local) != nil {
+		locals = append(locals, tunnel.VXLAN.Local)
+	}
+	port := tunnel.VXLAN.Port
+	for _, to := range remotes {
+		if s.remotes[to] == nil && host.Owner(to) == nil {
+			s.remotes[to] = lookup(locals, to, port)
+		}
+		hasRoute := s.remotes[to] != nil && s.remotes[to].NoRoute == ""
+		if hasRoute && tunnel.Up && !slices.Contains(s.ports[to], port) {
+			s.ports[to] = append(s.ports[to], port)
+		}
+	}
+}
+
+// pingRemote sets r.Answers. It also sets r.Carries if the path is narrower than its route. searches counts such paths across
+// all remotes, because only the first few are measured.
+func pingRemote(ctx context.Context, to netip.Addr, r *facts.Remote, searches *atomic.Int32) {
+	ping := methods(0)[0]
+	r.Answers = ping.try(to, smallest) == nil
+	if !r.Answers {
+		return
+	}
+	if err := ping.try(to, r.Route.MTU); err == nil {
+		return
+	}
+	count := searches.Add(1)
+	if count > fewSearches {
+		return
+	}
+	measured := ping.search(ctx, to, r.Route.MTU, true)
+	if measured.Size < r.Route.MTU {
+		r.Carries = measured
+	}
 }
 
 // refuses reports whether a host answers a datagram with ICMP port unreachable. An open VXLAN port discards it.

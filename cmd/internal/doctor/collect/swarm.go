@@ -124,9 +124,13 @@ func behindFloatingIP(ctx context.Context, s *facts.Snapshot, info dockerapi.Swa
 	near, silent := make([]netip.Addr, len(peers)), make([]netip.Addr, len(peers))
 	for i, peer := range peers {
 		r, err := route.Lookup(route.Flow{Dst: peer})
+		samePool := netip.PrefixFrom(floating, poolBits).Contains(peer)
+		if err != nil || peer == floating || !r.Gateway || !samePool {
+			continue
+		}
 		p := firewall.Packet{Out: r.Device, Src: r.Src, Dst: peer, Protocol: unix.IPPROTO_UDP, DstPort: out.Port, FromLocal: true}
-		if err != nil || peer == floating || !r.Gateway || !netip.PrefixFrom(floating, poolBits).Contains(peer) ||
-			s.Host.Firewall != nil && s.Host.Firewall.Through(p, firewall.Output).Packet.DNAT {
+		translated := s.Host.Firewall != nil && s.Host.Firewall.Through(p, firewall.Output).Packet.DNAT
+		if translated {
 			continue
 		}
 		out.Private = r.Src

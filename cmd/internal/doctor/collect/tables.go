@@ -47,7 +47,8 @@ func readTables(n *facts.Namespace) error {
 func routes(h *netlink.Handle) (out []facts.Route, err error) {
 	err = h.RouteListFilteredIter(netlink.FAMILY_ALL, &netlink.Route{}, 0, func(r netlink.Route) bool {
 		dst := route.Destination(&r)
-		if r.Type != unix.RTN_UNICAST || !dst.IsValid() || len(out) >= maxRoutes && r.Gw != nil && !route.IsDefault(dst) {
+		overLimit := len(out) >= maxRoutes && r.Gw != nil && !route.IsDefault(dst) // connected and default routes are always kept
+		if r.Type != unix.RTN_UNICAST || !dst.IsValid() || overLimit {
 			return true
 		}
 		one := newRoute(&r)
@@ -83,7 +84,12 @@ func readNeighbors(h *netlink.Handle, n *facts.Namespace) error {
 	all, err := nldump.BestEffort(func() ([]netlink.Neigh, error) { return h.NeighList(0, netlink.FAMILY_ALL) })
 	for _, e := range all {
 		if e.State&unix.NUD_NOARP == 0 || e.Flags&unix.NTF_EXT_LEARNED != 0 { // the others are multicast and loopback addresses
-			n.Neighbors = append(n.Neighbors, facts.Neighbor{Link: e.LinkIndex, Address: address(e.IP), MAC: e.HardwareAddr.String(), State: e.State})
+			n.Neighbors = append(n.Neighbors, facts.Neighbor{
+				Link:    e.LinkIndex,
+				Address: address(e.IP),
+				MAC:     e.HardwareAddr.String(),
+				State:   e.State,
+			})
 		}
 	}
 	if len(n.Tunnels()) == 0 {
@@ -92,7 +98,12 @@ func readNeighbors(h *netlink.Handle, n *facts.Namespace) error {
 	all, errFDB := nldump.BestEffort(func() ([]netlink.Neigh, error) { return h.NeighList(0, unix.AF_BRIDGE) })
 	for _, e := range all {
 		if l := n.Link(e.LinkIndex); l != nil && l.VXLAN != nil && e.IP != nil {
-			n.FDB = append(n.FDB, facts.FDBEntry{Link: e.LinkIndex, MAC: e.HardwareAddr.String(), Remote: address(e.IP), Static: e.State&(unix.NUD_PERMANENT|unix.NUD_NOARP) != 0})
+			n.FDB = append(n.FDB, facts.FDBEntry{
+				Link:   e.LinkIndex,
+				MAC:    e.HardwareAddr.String(),
+				Remote: address(e.IP),
+				Static: e.State&(unix.NUD_PERMANENT|unix.NUD_NOARP) != 0,
+			})
 		}
 	}
 	return cmp.Or(err, errFDB)

@@ -115,7 +115,9 @@ func narrowBySwarm(ctx context.Context, s *facts.Snapshot) {
 }
 
 func tunnelAnswers(s *facts.Snapshot, c Crossing) bool {
-	return slices.ContainsFunc(s.Tunnels, func(t facts.TunnelTest) bool { return t.Answered && t.Namespace == c.In.Inode && t.Remote == c.Remote })
+	return slices.ContainsFunc(s.Tunnels, func(t facts.TunnelTest) bool {
+		return t.Answered && t.Namespace == c.In.Inode && t.Remote == c.Remote
+	})
 }
 
 // testTunnels sends small pings through other programs' VXLAN devices.
@@ -134,7 +136,13 @@ func testTunnels(s *facts.Snapshot) []facts.TunnelTest {
 	for i, c := range all {
 		wasSent := errs[i] == nil || errors.Is(errs[i], os.ErrDeadlineExceeded)
 		if wasSent {
-			out = append(out, facts.TunnelTest{Namespace: c.In.Inode, Link: c.Tunnel.Index, Remote: c.Remote, Pinged: c.targets, Answered: errs[i] == nil})
+			out = append(out, facts.TunnelTest{
+				Namespace: c.In.Inode,
+				Link:      c.Tunnel.Index,
+				Remote:    c.Remote,
+				Pinged:    c.targets,
+				Answered:  errs[i] == nil,
+			})
 		}
 	}
 	return out
@@ -148,7 +156,10 @@ func sender(byInode map[uint64]*facts.Namespace, n *facts.Namespace, tunnel *fac
 	var best *facts.Namespace
 	for _, l := range n.Links {
 		c := byInode[l.Peer.Namespace]
-		if end := c.Link(l.Peer.Index); l.Master == tunnel.Master && !l.Blocked && end != nil && end.Carrier && end.Address().IsValid() && c.Role == facts.Container {
+		end := c.Link(l.Peer.Index)
+		onBridge := l.Master == tunnel.Master && !l.Blocked
+		canSend := end != nil && end.Carrier && end.Address().IsValid()
+		if onBridge && canSend && c.Role == facts.Container {
 			best = c // the last one is not Docker's load balancer
 		}
 	}

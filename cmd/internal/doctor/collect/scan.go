@@ -1,0 +1,270 @@
+package collect
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
+	"github.com/overlayd/overlayd/internal/nsfile"
+	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/internal/vxlans"
+)
+
+// scanHost reads the host's own namespace.
+func scanHost() (*facts.Namespace, []device, error) {
+	all, err := devices(here)
+	if err != nil {
+		return nil, nil, fmt.Errorf("list the network devices: %w", err)
+	}
+	host := &facts.Namespace{Role: facts.Host, Inode: nsfile.Inode("/proc/self/ns/net")}
+	for _, d := range all {
+		host.Links = append(host.Links, d.Link)
+	}
+	if err := readTables(host); err != nil {
+		return nil, nil, fmt.Errorf("list the addresses, routes and neighbours: %w", err)
+	}
+	return host, all, nil
+}
+
+// Scan is Namespaces without the firewalls, and without the names that Docker has. Other hosts may be namespaces of the same kernel,
+// so Scan follows veth pairs from the host, but not its uplinks.
+func Scan(o Options) (host *facts.Namespace, inner []*facts.Namespace, err error) {
+	host, hostDevices, err := scanHost()
+	if err != nil {
+		return nil, nil, err
+	}
+	s := &scanner{host: host, visited: map[int]*visitedNamespace{}, bridges: map[int]bool{}, files: map[int]nsfile.File{}}
+	s.visitNetworks(o.Networks)
+	s.visitOverlays()
+
+	s.unidentified = namespaceFiles(host.Inode)
+	// The host has no ID of its own until the kernel needs one, which is when it first lists a container's veth for us.
+	s.hostID = nsfile.AssignID("/proc/self/ns/net")
+	s.identifyFiles()
+	s.followHostVeths(hostDevices)
+	s.followBridgePorts()
+	s.identifyFiles() // listing the devices has assigned more IDs
+
+	for i, d := range hostDevices {
+		if d.Kind == "veth" {
+			host.Links[i].Peer.Namespace = s.peerInode(d, host.Inode)
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(s.visited)) {
+		if n := s.read(id); n != nil {
+			inner = append(inner, n)
+		}
+	}
+	nameByMAC(o.Endpoints, inner)
+	return host, inner, nil
+}
+
+// scanner is the state of one Scan. The key of each map is the ID (nsid) that a namespace has in the host's namespace.
+type scanner struct {
+	host         *facts.Namespace
+	hostID       int
+	visited      map[int]*visitedNamespace
+	bridges      map[int]bool // the visited namespaces that hold the bridge of a network
+	files        map[int]nsfile.File
+	unidentified []nsfile.File // the files of namespaces that have no ID yet
+}
+
+// visitedNamespace is a namespace whose devices have been listed.
+type visitedNamespace struct {
+	*facts.Namespace
+	devices []device
+}
+
+// visit lists the devices of a namespace. The first visit sets its role and name. The result is nil if id names no other
+// namespace, or if that namespace is gone or closed to the caller.
+func (s *scanner) visit(id int, role facts.Role, name string) *visitedNamespace {
+	if id == here {
+		return nil
+	}
+	if n := s.visited[id]; n != nil {
+		return n
+	}
+	list, err := devices(id)
+	if err != nil {
+		return nil
+	}
+	n := &visitedNamespace{&facts.Namespace{Role: role, Name: name}, list}
+	s.visited[id] = n
+	return n
+}
+
+// visitNetworks visits the namespaces of overlayd's networks. networks maps the name of a namespace to that of its network.
+func (s *scanner) visitNetworks(networks map[string]string) {
+	for sandbox, network := range networks {
+		id := nsfile.AssignID(filepath.Join(netnsDir, sandbox))
+		n := s.visit(id, facts.Network, network)
+		if n != nil {
+			s.bridges[id] = true
+		}
+	}
+}
+
+// visitOverlays visits the namespaces that hold the VXLAN devices of other programs.
+func (s *scanner) visitOverlays() {
+	tunnels, _ := vxlans.List()
+	for _, t := range tunnels {
+		if !t.Elsewhere || t.Own {
+			continue
+		}
+		n := s.visit(t.Namespace, facts.Overlay, fmt.Sprint("with VNI ", t.VNI))
+		if n == nil {
+			continue
+		}
+		s.bridges[t.Namespace] = true
+		for _, d := range n.devices {
+			if d.Index == t.Index && d.VXLAN != nil {
+				d.VXLAN.Swarm = t.Owner == vxlans.Swarm
+				d.VXLAN.Encrypted = d.VXLAN.Swarm && dockerEncrypts(d.MTU)
+			}
+		}
+	}
+}
+
+// identifyFiles moves each file whose namespace has an ID by now from s.unidentified to s.files.
+func (s *scanner) identifyFiles() {
+	s.unidentified = slices.DeleteFunc(s.unidentified, func(f nsfile.File) bool {
+		id := nsfile.ID(f.Path)
+		s.files[id] = f
+		return id != here
+	})
+}
+
+// followHostVeths visits the namespaces behind the host's veths, except those that belong to the network between hosts.
+func (s *scanner) followHostVeths(hostDevices []device) {
+	uplinks := uplinksOf(s.host)
+	for _, d := range hostDevices {
+		isUplink := uplinks[d.Index] || uplinks[d.Master]
+		known := s.visited[d.linked] != nil || d.linked == s.hostID
+		if d.Kind != "veth" || isUplink || known {
+			continue
+		}
+		n := s.visit(d.linked, facts.Container, "")
+		if n == nil {
+			continue
+		}
+		name := filepath.Base(s.files[d.linked].Path)
+		switch {
+		case strings.HasPrefix(name, vxlans.OwnPrefix+"-"): // a network of overlayd that the options do not list
+			n.Role, n.Name = facts.Network, name
+			s.bridges[d.linked] = true
+		case leadsToSwitch(d, n), s.leadsToRouter(d, n):
+			delete(s.visited, d.linked)
+		}
+	}
+}
+
+// leadsToSwitch reports whether a veth of the host is a bridge port only at its far end.
+func leadsToSwitch(veth device, far *visitedNamespace) bool {
+	return veth.Master == 0 && slices.ContainsFunc(far.devices, func(d device) bool {
+		return d.Index == veth.Peer.Index && d.Master != 0
+	})
+}
+
+// leadsToRouter reports whether a veth of the host has a subnet, and leads to a namespace with veths to unknown namespaces.
+// Such a veth is an uplink that has lost its routes, and the unknown namespaces are other hosts.
+func (s *scanner) leadsToRouter(veth device, far *visitedNamespace) bool {
+	if veth.Master != 0 {
+		return false
+	}
+	subnet := s.host.Link(veth.Index).Address()
+	if !subnet.IsValid() || subnet.IsSingleIP() {
+		return false
+	}
+	return slices.ContainsFunc(far.devices, func(d device) bool {
+		return d.Kind == "veth" && d.linked != s.hostID && d.linked != here && s.visited[d.linked] == nil
+	})
+}
+
+// followBridgePorts visits the containers that are attached to the networks.
+func (s *scanner) followBridgePorts() {
+	for id := range s.bridges {
+		network := s.visited[id]
+		for _, d := range network.devices {
+			if d.Kind != "veth" || d.linked == s.hostID {
+				continue
+			}
+			container := s.visit(d.linked, facts.Container, "")
+			if container != nil && network.Role == facts.Network {
+				container.Managed = true
+			}
+		}
+	}
+}
+
+// peerInode returns the inode of the namespace at the far end of a veth, or 0 if it was not visited. own is the inode at the near end.
+func (s *scanner) peerInode(veth device, own uint64) uint64 {
+	switch {
+	case veth.linked == here:
+		return own
+	case veth.linked == s.hostID:
+		return s.host.Inode
+	case s.visited[veth.linked] != nil:
+		return s.files[veth.linked].Inode
+	}
+	return 0
+}
+
+// read completes the facts about a visited namespace. It returns nil for a container that has stopped, or whose file is not visible.
+func (s *scanner) read(id int) *facts.Namespace {
+	n, file := s.visited[id].Namespace, s.files[id]
+	n.Inode, n.Path = file.Inode, file.Path
+	for _, d := range s.visited[id].devices {
+		if d.Kind == "veth" {
+			d.Peer.Namespace = s.peerInode(d, n.Inode)
+		}
+		n.Links = append(n.Links, d.Link)
+	}
+	if n.Role == facts.Network {
+		return n
+	}
+	if n.Role == facts.Container {
+		n.Name = containerName(file)
+	}
+	err := Enter(n, func() error { return readTables(n) })
+	if err != nil && n.Role == facts.Container {
+		return nil
+	}
+	return n
+}
+
+// uplinksOf returns the devices that lead to other hosts.
+func uplinksOf(host *facts.Namespace) map[int]bool {
+	out := map[int]bool{}
+	for _, r := range host.Routes {
+		if r.Dst.Bits() == 0 || route.IsDefault(r.Dst) && r.Gateway.IsValid() {
+			out[r.Link] = true
+		}
+	}
+	for _, l := range host.Links {
+		if v := l.VXLAN; v != nil {
+			out[v.Lower] = true
+			if host.Owner(v.Local) != nil {
+				out[host.Owner(v.Local).Index] = true
+			}
+		}
+	}
+	delete(out, 0)
+	return out
+}
+
+// namespaceFiles lists the machine's other namespaces. It prefers mounts, which outlast processes.
+func namespaceFiles(own uint64) (out []nsfile.File) {
+	index := map[uint64]int{}
+	for _, f := range slices.AppendSeq(slices.Collect(nsfile.Mounted()), nsfile.OfProcesses()) {
+		if i, known := index[f.Inode]; known {
+			out[i].PID = cmp.Or(out[i].PID, f.PID)
+		} else if f.Inode != own {
+			index[f.Inode], out = len(out), append(out, f)
+		}
+	}
+	return out
+}
