@@ -74,7 +74,9 @@ func (a *attempts) list(ns Namespace, _ time.Time) {
 func withEnded(found []stall, now, ended []socket) []stall {
 	for _, s := range stalls(ended) {
 		known := slices.ContainsFunc(found, func(o stall) bool { return o.Remote == s.Remote })
-		connected := slices.ContainsFunc(now, func(o socket) bool { return o.state == unix.BPF_TCP_ESTABLISHED && o.remote == s.socket.remote })
+		connected := slices.ContainsFunc(now, func(o socket) bool {
+			return o.state == unix.BPF_TCP_ESTABLISHED && o.remote == s.socket.remote
+		})
 		if !known && !connected {
 			s.Ended = true
 			found = append(found, s)

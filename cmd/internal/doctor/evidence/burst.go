@@ -107,8 +107,8 @@ func expected(d *kerneldrops.Drop) bool {
 		return d.Conn != kerneldrops.ConnEstablished && d.Conn != kerneldrops.ConnReply
 	case "IP_INHDR":
 		return d.Protocol != unix.IPPROTO_TCP
-	case kerneldrops.Unspecified, kerneldrops.NoSocket, "OTHERHOST", "SOCKET_RCVBUFF", "PROTO_MEM", "TCP_LISTEN_OVERFLOW", "FULL_RING", "CPU_BACKLOG",
-		"DEV_READY", "NO_TX_TARGET", "PKT_TOO_BIG", "TC_INGRESS", "TC_EGRESS", "XDP":
+	case kerneldrops.Unspecified, kerneldrops.NoSocket, "OTHERHOST", "SOCKET_RCVBUFF", "PROTO_MEM", "TCP_LISTEN_OVERFLOW",
+		"FULL_RING", "CPU_BACKLOG", "DEV_READY", "NO_TX_TARGET", "PKT_TOO_BIG", "TC_INGRESS", "TC_EGRESS", "XDP":
 		return true
 	}
 	return kerneldrops.Queue(d.Reason)

@@ -22,7 +22,11 @@ func attributes(message []byte, header int) iter.Seq2[uint16, []byte] {
 	return func(yield func(uint16, []byte) bool) {
 		for b := message[min(header, len(message)):]; len(b) >= unix.SizeofNlAttr; {
 			length := int(binary.NativeEndian.Uint16(b))
-			if length < unix.SizeofNlAttr || length > len(b) || !yield(binary.NativeEndian.Uint16(b[2:])&^unix.NLA_F_NESTED, b[unix.SizeofNlAttr:length]) {
+			if length < unix.SizeofNlAttr || length > len(b) {
+				return
+			}
+			kind := binary.NativeEndian.Uint16(b[2:]) &^ unix.NLA_F_NESTED
+			if !yield(kind, b[unix.SizeofNlAttr:length]) {
 				return
 			}
 			b = b[min((length+3)&^3, len(b)):]

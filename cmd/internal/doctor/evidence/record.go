@@ -34,7 +34,10 @@ func difference(before, now reading) reading {
 	for c, is := range now {
 		was, known := before[c]
 		if rest, ok := strings.CutPrefix(c.Name, facts.DeviceCounter); ok && !known { // see parseDevice
-			sum := map[bool]string{true: "rx_errors", false: "tx_errors"}[rest[0] == 'r']
+			sum := "tx_errors"
+			if rest[0] == 'r' {
+				sum = "rx_errors"
+			}
 			all := before[facts.Counter{Name: facts.DeviceCounter + sum, Device: c.Device}]
 			was.Of = all.Of - all.Count
 		}
@@ -70,7 +73,15 @@ func (t *tally) advance(now reading, at time.Time) reading {
 type flows map[kerneldrops.Drop]kerneldrops.Drop
 
 func placeOf(d *kerneldrops.Drop) kerneldrops.Drop {
-	return kerneldrops.Drop{Namespace: d.Namespace, Device: d.Device, Ingress: d.Ingress, Route: d.Route, Reason: d.Reason, Function: d.Function, Conn: d.Conn}
+	return kerneldrops.Drop{
+		Namespace: d.Namespace,
+		Device:    d.Device,
+		Ingress:   d.Ingress,
+		Route:     d.Route,
+		Reason:    d.Reason,
+		Function:  d.Function,
+		Conn:      d.Conn,
+	}
 }
 
 func flowOf(d *kerneldrops.Drop) kerneldrops.Drop {
@@ -115,5 +126,7 @@ func (f flows) add(drops []kerneldrops.Drop, now time.Time) {
 
 // sorted returns the flows with the most drops first.
 func (f flows) sorted() []kerneldrops.Drop {
-	return slices.SortedFunc(maps.Values(f), func(a, b kerneldrops.Drop) int { return cmp.Or(cmp.Compare(b.Count, a.Count), b.Last.Compare(a.Last)) })
+	return slices.SortedFunc(maps.Values(f), func(a, b kerneldrops.Drop) int {
+		return cmp.Or(cmp.Compare(b.Count, a.Count), b.Last.Compare(a.Last))
+	})
 }

@@ -67,7 +67,8 @@ func parseSocket(m []byte, tcp bool) (s socket, ok bool) {
 			}
 		case attrInfo:
 			const lastDataSent, busyTime, bytesSent, bytesRetrans = 44, 168, 200, 208 // in struct tcp_info
-			s.idle, s.busy = time.Duration(word(value, lastDataSent))*time.Millisecond, time.Duration(long(value, busyTime))*time.Microsecond
+			s.idle = time.Duration(word(value, lastDataSent)) * time.Millisecond
+			s.busy = time.Duration(long(value, busyTime)) * time.Microsecond
 			const rto, lastAckRecv = 8, 56
 			s.rto = time.Duration(word(value, rto)) * time.Microsecond
 			s.unheard = time.Duration(word(value, lastAckRecv)) * time.Millisecond

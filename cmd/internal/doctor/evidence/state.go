@@ -174,10 +174,15 @@ func (in *inspector) rejected(to netip.Addr, errno unix.Errno) *facts.Way {
 	kinds := map[int]struct {
 		name  string
 		errno unix.Errno
-	}{unix.RTN_BLACKHOLE: {"blackhole", unix.EINVAL}, unix.RTN_UNREACHABLE: {"unreachable", unix.EHOSTUNREACH}, unix.RTN_PROHIBIT: {"prohibit", unix.EACCES}}
+	}{
+		unix.RTN_BLACKHOLE:   {"blackhole", unix.EINVAL},
+		unix.RTN_UNREACHABLE: {"unreachable", unix.EHOSTUNREACH},
+		unix.RTN_PROHIBIT:    {"prohibit", unix.EACCES},
+	}
 	if in.rejects == nil {
 		in.rejects = []netlink.Route{}
-		_ = netlink.RouteListFilteredIter(netlink.FAMILY_ALL, &netlink.Route{}, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool { // then none is named
+		// If the dump fails, no route is named.
+		_ = netlink.RouteListFilteredIter(netlink.FAMILY_ALL, &netlink.Route{}, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
 			if kinds[r.Type].name != "" {
 				in.rejects = append(in.rejects, r)
 			}

@@ -30,12 +30,7 @@ type stall struct {
 
 // stalls groups the connections that get no answers by the remote address. The worst come first.
 func stalls(all []socket) []stall {
-	listening := map[uint16]bool{}
-	for _, s := range all {
-		if s.state == unix.BPF_TCP_LISTEN {
-			listening[s.Local.Port()] = true
-		}
-	}
+	listening := listeningPorts(all)
 	type side struct {
 		remote  netip.Addr
 		inbound bool
@@ -50,34 +45,14 @@ func stalls(all []socket) []stall {
 		if listening[s.Local.Port()] {
 			at.inbound, at.port = true, s.Local.Port()
 		}
-		opening := s.state == unix.BPF_TCP_SYN_SENT && s.tries > 0
-		// A connection that was closed with unsent data is in FIN_WAIT1. One with only its FIN left has lost nothing.
-		open := s.state == unix.BPF_TCP_ESTABLISHED || s.state == unix.BPF_TCP_FIN_WAIT1 && s.Limit > 1
-		stuck := open && s.tries >= stuckTries
-		lossy := open && s.idle < 2*time.Second && s.repeated.Count >= lossyBytes && s.repeated.Ratio() >= lossyShare &&
-			float64(s.repeated.Of) < lossyRate*s.busy.Seconds()
-		if !opening && !stuck && !lossy {
-			if open {
-				working[at]++
-			}
-			continue
-		}
-		g := groups[at.side]
-		if g == nil {
-			g = &stall{facts.Stall{Remote: at.remote, Inbound: at.inbound}, s}
-			groups[at.side] = g
-		}
-		if i, found := slices.BinarySearch(g.Ports, at.port); !found && len(g.Ports) < maxStallPorts {
-			g.Ports = slices.Insert(g.Ports, i, at.port)
-		}
-		g.Tries = max(g.Tries, s.tries)
 		switch {
-		case opening:
-			g.Opening++
-		case stuck:
-			g.addStuck(s)
-		default:
-			g.Lossy = g.Lossy.Plus(s.repeated)
+		case s.repeatsSYN(), s.isStuck(), s.isLossy():
+			if groups[at.side] == nil {
+				groups[at.side] = &stall{facts.Stall{Remote: at.remote, Inbound: at.inbound}, s}
+			}
+			groups[at.side].add(s, at.port)
+		case s.carriesData():
+			working[at]++
 		}
 	}
 	var out []stall
@@ -89,6 +64,48 @@ func stalls(all []socket) []stall {
 	}
 	slices.SortFunc(out, func(a, b stall) int { return cmp.Or(b.Opening+b.Stuck-a.Opening-a.Stuck, a.Remote.Compare(b.Remote)) })
 	return out[:min(len(out), maxStalls)]
+}
+
+func listeningPorts(all []socket) map[uint16]bool {
+	ports := map[uint16]bool{}
+	for _, s := range all {
+		if s.state == unix.BPF_TCP_LISTEN {
+			ports[s.Local.Port()] = true
+		}
+	}
+	return ports
+}
+
+func (s socket) repeatsSYN() bool { return s.state == unix.BPF_TCP_SYN_SENT && s.tries > 0 }
+
+// carriesData reports whether a connection is established, or was closed with unsent data. One with only its FIN left has lost nothing.
+func (s socket) carriesData() bool {
+	return s.state == unix.BPF_TCP_ESTABLISHED || s.state == unix.BPF_TCP_FIN_WAIT1 && s.Limit > 1
+}
+
+func (s socket) isStuck() bool { return s.carriesData() && s.tries >= stuckTries }
+
+func (s socket) isLossy() bool {
+	sending := s.carriesData() && s.idle < 2*time.Second
+	repeatsMuch := s.repeated.Count >= lossyBytes && s.repeated.Ratio() >= lossyShare
+	slow := float64(s.repeated.Of) < lossyRate*s.busy.Seconds()
+	return sending && repeatsMuch && slow
+}
+
+// add counts a connection that repeats its SYN, is stuck or is lossy.
+func (g *stall) add(s socket, serverPort uint16) {
+	if i, found := slices.BinarySearch(g.Ports, serverPort); !found && len(g.Ports) < maxStallPorts {
+		g.Ports = slices.Insert(g.Ports, i, serverPort)
+	}
+	g.Tries = max(g.Tries, s.tries)
+	switch {
+	case s.repeatsSYN():
+		g.Opening++
+	case s.isStuck():
+		g.addStuck(s)
+	default:
+		g.Lossy = g.Lossy.Plus(s.repeated)
+	}
 }
 
 func (g *stall) addStuck(s socket) {

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/vtep"
@@ -81,8 +81,14 @@ func newDropSample(s vtep.DropSample) DropSample {
 	if len(frame) < header.EthernetLen {
 		return out
 	}
-	offsets := map[uint16]struct{ source, destination, size int }{unix.ETH_P_IP: {12, 16, 4}, unix.ETH_P_IPV6: {8, 24, 16}, unix.ETH_P_ARP: {14, 24, 4}}
-	if at, packet := offsets[binary.BigEndian.Uint16(frame[header.EthernetLen-2:])], frame[header.EthernetLen:]; len(packet) >= at.destination+at.size {
+	offsets := map[uint16]struct{ source, destination, size int }{
+		unix.ETH_P_IP:   {12, 16, 4},
+		unix.ETH_P_IPV6: {8, 24, 16},
+		unix.ETH_P_ARP:  {14, 24, 4},
+	}
+	etherType := binary.BigEndian.Uint16(frame[header.EthernetLen-2:])
+	at, packet := offsets[etherType], frame[header.EthernetLen:]
+	if len(packet) >= at.destination+at.size {
 		out.Source, _ = netip.AddrFromSlice(packet[at.source:][:at.size])
 		out.Destination, _ = netip.AddrFromSlice(packet[at.destination:][:at.size])
 	}
@@ -130,7 +136,8 @@ func (d *Daemon) SetVTEP(status vtep.Status, networks []vtep.NetworkStatus, drop
 	}
 	for _, c := range drops {
 		if c.Count > 0 {
-			d.Drops = append(d.Drops, Drop{c.Network, c.Reason.String(), c.Reason.Help(), c.Count, c.Last, sampled[vtep.DropCount{Network: c.Network, Reason: c.Reason}]})
+			key := vtep.DropCount{Network: c.Network, Reason: c.Reason}
+			d.Drops = append(d.Drops, Drop{c.Network, c.Reason.String(), c.Reason.Help(), c.Count, c.Last, sampled[key]})
 		}
 	}
 }

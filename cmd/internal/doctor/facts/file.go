@@ -20,7 +20,8 @@ func (s *Snapshot) Save() ([]byte, error) {
 	s.Format = Format
 	data, err := json.Marshal(s)
 	if len(data) >= MaxFile {
-		return nil, fmt.Errorf("the snapshot has %d MB, and the limit is %d MB: run doctor on the host itself, without --save", len(data)>>20, MaxFile>>20)
+		return nil, fmt.Errorf("the snapshot has %d MB, and the limit is %d MB: run doctor on the host itself, without --save",
+			len(data)>>20, MaxFile>>20)
 	}
 	return append(data, '\n'), err
 }

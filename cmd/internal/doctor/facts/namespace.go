@@ -180,7 +180,11 @@ func (n *Namespace) Neighbor(link int, a netip.Addr) *Neighbor {
 // Default returns the default route, preferably that of IPv4, or nil.
 func (n *Namespace) Default() (best *Route) {
 	for i := range n.Routes {
-		if r := &n.Routes[i]; route.IsDefault(r.Dst) && n.Link(r.Link) != nil && (best == nil || r.Dst.Addr().Is4() && best.Dst.Addr().Is6()) {
+		r := &n.Routes[i]
+		if !route.IsDefault(r.Dst) || n.Link(r.Link) == nil {
+			continue
+		}
+		if best == nil || r.Dst.Addr().Is4() && best.Dst.Addr().Is6() {
 			best = r
 		}
 	}

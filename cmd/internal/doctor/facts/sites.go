@@ -61,7 +61,15 @@ func (s Site) Container() netip.Addr {
 
 // Egress returns the SYN of a container to the Internet. It is never sent.
 func (s Site) Egress(uplink string) firewall.Packet {
-	p := firewall.Packet{In: s.Example.Name, Out: uplink, Src: s.Container(), Dst: netip.MustParseAddr("203.0.113.255"), Protocol: unix.IPPROTO_TCP, SrcPort: 49152, DstPort: 443}
+	p := firewall.Packet{
+		In:       s.Example.Name,
+		Out:      uplink,
+		Src:      s.Container(),
+		Dst:      netip.MustParseAddr("203.0.113.255"),
+		Protocol: unix.IPPROTO_TCP,
+		SrcPort:  49152,
+		DstPort:  443,
+	}
 	if s.Six() {
 		p.Dst = netip.MustParseAddr("2001:db8:ffff::1")
 	}

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 // Sort orders events by their start.
@@ -34,8 +34,7 @@ func Combine(events []*overlaydv1.Event) []Shared {
 	latest, of := map[string]*series{}, make([]*series, len(events))
 	for i, e := range events {
 		s := latest[keys[i]]
-		if s == nil || s.nodes[e.Node] || s.first.Ongoing != e.Ongoing || e.StartTime.AsTime().Sub(s.first.StartTime.AsTime()) > together ||
-			!e.Ongoing && e.EndTime.AsTime().Sub(s.first.EndTime.AsTime()).Abs() > together {
+		if s == nil || s.nodes[e.Node] || !simultaneous(s.first, e) {
 			s = &series{e, map[string]bool{}}
 			latest[keys[i]] = s
 		}
@@ -51,6 +50,14 @@ func Combine(events []*overlaydv1.Event) []Shared {
 		}
 	}
 	return out
+}
+
+// simultaneous reports whether two events began at about the same time, and are both ongoing or ended at about the same time.
+func simultaneous(first, later *overlaydv1.Event) bool {
+	if first.Ongoing != later.Ongoing || later.StartTime.AsTime().Sub(first.StartTime.AsTime()) > together {
+		return false
+	}
+	return later.Ongoing || later.EndTime.AsTime().Sub(first.EndTime.AsTime()).Abs() <= together
 }
 
 // identities returns a key for each event, which is equal for those that say the same. An event of 0.4.0 has no cause, so it gets the

@@ -96,14 +96,23 @@ type file struct {
 	broken  bool // the file lacks entries, or may end within a line
 }
 
-// read returns the contents of the file, if there is one, and removes what an interrupted rewrite has left.
-func (f *file) read() (contents, error) {
-	others, _ := os.ReadDir(filepath.Dir(f.path)) // Open reports the error
-	for _, other := range others {
-		if n, ok := strings.CutPrefix(other.Name(), filepath.Base(f.path)+"."); ok && strings.Trim(n, "0123456789") == "" && len(n) > 4 {
-			_ = os.Remove(filepath.Join(filepath.Dir(f.path), other.Name())) // it only takes space
+// removeTemporaryFiles deletes what interrupted rewrites have left. Such a file has the record's name, a dot and a random number.
+// A number of up to four digits may be an operator's copy, so that file stays.
+func (f *file) removeTemporaryFiles() {
+	dir, name := filepath.Dir(f.path), filepath.Base(f.path)
+	entries, _ := os.ReadDir(dir) // opening the record reports the error
+	for _, entry := range entries {
+		suffix, sameName := strings.CutPrefix(entry.Name(), name+".")
+		isLongNumber := len(suffix) > 4 && strings.Trim(suffix, "0123456789") == ""
+		if sameName && isLongNumber {
+			_ = os.Remove(filepath.Join(dir, entry.Name())) // it only takes space
 		}
 	}
+}
+
+// read returns the contents of the file, if there is one, and removes what an interrupted rewrite has left.
+func (f *file) read() (contents, error) {
+	f.removeTemporaryFiles()
 	in, err := os.Open(f.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return contents{}, nil

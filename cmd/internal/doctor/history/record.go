@@ -39,7 +39,7 @@ type key struct {
 // group is the state of an event with many subjects.
 type group struct {
 	members map[string]bool
-	left    time.Time // when it was last over for a subject
+	left    time.Time // when the episode of a member last ended
 }
 
 // episode is something that is ongoing for one subject.
@@ -140,73 +140,104 @@ func (r *record) end(k key) {
 	}
 }
 
-// begin takes observations of one topic that are not ongoing yet.
+// begin records observations of one topic that are not ongoing yet. Many subjects share a group event. A few get an event each.
 func (r *record) begin(now time.Time, t topic, fresh []Observation) {
-	var (
-		shared  *event
-		singles = map[string]*event{}
-		early   []*event // single events that turn out to be the first of many
-	)
-	for _, e := range r.events {
-		switch {
-		case e.topic != t || !e.repeatable(now):
-		case e.group != nil:
-			shared = e
-		case e.Total <= 1:
-			singles[cmp.Or(e.Subjects...)] = e
-			if len(e.Subjects) == 1 && e.Times == 1 && now.Sub(e.noticed) <= together && (e.Ongoing || e.Lasted == 0) {
-				early = append(early, e)
-			}
-		}
-	}
-	subjects := map[string]bool{}
-	for _, o := range fresh {
-		subjects[o.Subject] = true
-	}
-	for _, e := range early {
-		subjects[e.Subjects[0]] = true
-	}
-	filling := shared != nil && now.Sub(shared.noticed) <= together && (shared.Ongoing || shared.Lasted == 0)
-	switch {
-	case filling:
-	case len(subjects) > few:
-		if shared == nil || shared.Ongoing {
-			shared = r.create(fresh[0])
-			shared.group = &group{members: map[string]bool{}}
-		}
-		shared.recur(startOf(now, fresh[0]))
-		for _, e := range early {
-			r.absorb(shared, e)
-		}
-	default:
-		shared = nil
-	}
+	recent := r.recentEvents(now, t)
+	shared := r.groupFor(now, recent, fresh)
 	for _, o := range fresh {
 		if p := r.ongoing[key{t, o.Subject}]; p != nil { // it is twice in this sample
 			r.goOn(now, p, o)
 			continue
 		}
-		e := shared
-		if before := singles[o.Subject]; before != nil {
-			o.Ago = min(o.Ago, now.Sub(before.End))
+		previous := recent.singles[o.Subject]
+		if previous != nil {
+			o.Ago = min(o.Ago, now.Sub(previous.End)) // occurrences must not overlap
 		}
-		if e != nil {
-			e.admit(o.Subject, o.detail())
-		} else {
-			e = singles[o.Subject]
-			if e == nil || !e.Second {
-				e = r.create(o)
-				e.Second, singles[o.Subject] = singles[o.Subject] != nil, e
-			}
-			e.recur(startOf(now, o))
-			e.detail = o.detail()
-			e.setCause(o.Cause) // an adopted event has none yet
-			if o.Subject != "" {
-				e.Subjects, e.Total = []string{o.Subject}, 1
-			}
+		if shared != nil {
+			shared.admit(o.Subject, o.detail())
+			r.occur(now, shared, o)
+			continue
 		}
-		r.occur(now, e, o)
+		single := r.singleFor(now, previous, o)
+		recent.singles[o.Subject] = single
+		r.occur(now, single, o)
 	}
+}
+
+// recentEvents holds the events of one topic that can take another occurrence.
+type recentEvents struct {
+	group   *event            // the latest group event; may be nil
+	singles map[string]*event // the latest event of each single subject
+	early   []*event          // the single events that have just begun, and so may be the first of many
+}
+
+func (r *record) recentEvents(now time.Time, t topic) recentEvents {
+	recent := recentEvents{singles: map[string]*event{}}
+	for _, e := range r.events {
+		if e.topic != t || !e.repeatable(now) {
+			continue
+		}
+		switch {
+		case e.group != nil:
+			recent.group = e
+		case e.Total <= 1:
+			recent.singles[cmp.Or(e.Subjects...)] = e
+			if len(e.Subjects) == 1 && e.Times == 1 && e.joinable(now) {
+				recent.early = append(recent.early, e)
+			}
+		}
+	}
+	return recent
+}
+
+// joinable reports whether other subjects may join the latest occurrence: it was just noticed, and is ongoing or has no duration.
+func (e *event) joinable(now time.Time) bool {
+	return now.Sub(e.noticed) <= together && (e.Ongoing || e.Lasted == 0)
+}
+
+// groupFor returns the group event for fresh observations, or nil if they are too few to form one. A new occurrence of a group
+// replaces the early single events.
+func (r *record) groupFor(now time.Time, recent recentEvents, fresh []Observation) *event {
+	shared := recent.group
+	if shared != nil && shared.joinable(now) {
+		return shared
+	}
+	subjects := map[string]bool{}
+	for _, o := range fresh {
+		subjects[o.Subject] = true
+	}
+	for _, e := range recent.early {
+		subjects[e.Subjects[0]] = true
+	}
+	if len(subjects) <= few {
+		return nil
+	}
+	if shared == nil || shared.Ongoing { // only a group that has ended can recur
+		shared = r.create(fresh[0])
+		shared.group = &group{members: map[string]bool{}}
+	}
+	shared.recur(startOf(now, fresh[0]))
+	for _, e := range recent.early {
+		r.absorb(shared, e)
+	}
+	return shared
+}
+
+// singleFor counts an occurrence for one subject, and returns its event. previous is the subject's recent event, or nil.
+// The first two occurrences get an event each. Further ones are added to the second.
+func (r *record) singleFor(now time.Time, previous *event, o Observation) *event {
+	e := previous
+	if previous == nil || !previous.Second {
+		e = r.create(o)
+		e.Second = previous != nil
+	}
+	e.recur(startOf(now, o))
+	e.detail = o.detail()
+	e.setCause(o.Cause) // an adopted event has none yet
+	if o.Subject != "" {
+		e.Subjects, e.Total = []string{o.Subject}, 1
+	}
+	return e
 }
 
 func startOf(now time.Time, o Observation) time.Time { return now.Add(-max(o.Ago, o.Over, 0)) }

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
 )
@@ -117,7 +117,12 @@ func (r *Recorder) Run(ctx context.Context) {
 		}
 		last = r.sample(ctx, r.clocks())
 	}
-	stop := Observation{Kind: KindDaemon, Cause: cause.EventStopped.With(nil), Details: cause.Args{"why": context.Cause(ctx)}, Lasting: true}
+	stop := Observation{
+		Kind:    KindDaemon,
+		Cause:   cause.EventStopped.With(nil),
+		Details: cause.Args{"why": context.Cause(ctx)},
+		Lasting: true,
+	}
 	r.advance(last, r.clocks(), []Observation{stop})
 	r.mu.Lock()
 	r.process.Stopped, r.ending = true, true
@@ -133,7 +138,11 @@ func (r *Recorder) sample(ctx context.Context, last instant) instant {
 		every time.Duration
 	)
 	loop.Run(ctx, nil, func() time.Duration {
-		due := base.counters == nil || base.uncounted+every+time.Second/2 >= countEvery+time.Duration(len(base.counters.MTUs)/networksPerSecond)*time.Second
+		due := true
+		if base.counters != nil {
+			interval := countEvery + time.Duration(len(base.counters.MTUs)/networksPerSecond)*time.Second
+			due = base.uncounted+every+time.Second/2 >= interval
+		}
 		s := r.cfg.Read(due)
 		now := r.clocks()
 		var seen []Observation
@@ -289,9 +298,10 @@ func (r *Recorder) List(ctx context.Context, req *peerv1.GetHistoryRequest) *pee
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	events := slices.DeleteFunc(slices.Clone(r.record.events), func(e *event) bool {
-		return len(filter.GetKinds()) > 0 && !slices.Contains(filter.GetKinds(), string(e.Kind)) ||
-			filter.GetSince() != nil && !e.Ongoing && e.End.Add(skew).Before(filter.GetSince().AsTime()) ||
-			filter.GetUntil() != nil && e.Start.Add(skew).After(filter.GetUntil().AsTime())
+		otherKind := len(filter.GetKinds()) > 0 && !slices.Contains(filter.GetKinds(), string(e.Kind))
+		tooEarly := filter.GetSince() != nil && !e.Ongoing && e.End.Add(skew).Before(filter.GetSince().AsTime())
+		tooLate := filter.GetUntil() != nil && e.Start.Add(skew).After(filter.GetUntil().AsTime())
+		return otherKind || tooEarly || tooLate
 	})
 	if limit := int(req.GetLimit()); limit > 0 && len(events) > limit {
 		slices.SortStableFunc(events, func(a, b *event) int { return a.End.Compare(b.End) })

@@ -40,7 +40,8 @@ func harmless(reason string) string {
 		return "the packet is a duplicate, or came late"
 	case "TCP_ZEROWINDOW", "TCP_OVERWINDOW", "TCP_INVALID_SEQUENCE", "TCP_INVALID_END_SEQUENCE":
 		return "the segment is outside TCP's receive window"
-	case "TCP_FLAGS", "TCP_RESET", "TCP_INVALID_SYN", "TCP_INVALID_ACK_SEQUENCE", "TCP_ACK_UNSENT_DATA", "TCP_FASTOPEN", "TCP_RFC7323_TSECR":
+	case "TCP_FLAGS", "TCP_RESET", "TCP_INVALID_SYN", "TCP_INVALID_ACK_SEQUENCE", "TCP_ACK_UNSENT_DATA",
+		"TCP_FASTOPEN", "TCP_RFC7323_TSECR":
 		return "the segment does not fit the state of its connection"
 	case "SOCKET_BACKLOG", "TCP_OFO_QUEUE_PRUNE", "TCP_OFO_DROP":
 		return "the TCP socket was busy or full, so the sender repeats the segment"
@@ -186,14 +187,15 @@ func byFunction(function string) Meaning {
 	case has("packet_", "tpacket_", "raw_", "rawv6_", "ping_"):
 		return Meaning{"a raw socket did not take its copy", true}
 	case has("skb_queue_purge", "sk_stream_kill_queues", "inet_sock_destruct", "udp_destruct", "skb_rbtree_purge", "tun_queue_purge",
-		"tun_detach", "qdisc_reset", "pfifo_fast_reset", "neigh_destroy", "neigh_flush", "flush_backlog", "skb_release_data", "unix_", "netlink_"):
+		"tun_detach", "qdisc_reset", "pfifo_fast_reset", "neigh_destroy", "neigh_flush", "flush_backlog", "skb_release_data",
+		"unix_", "netlink_"):
 		return Meaning{"the socket or queue was closed", true}
 	case has("inet_rtm_getroute", "inet6_rtm_getroute"):
 		return Meaning{"the packet only stood for a route lookup", true}
 	case has("tcp_"):
 		return Meaning{"the segment does not fit the state of its connection", true}
-	case has("igmp", "mld_", "ip6_mc_input", "ip_mc_", "ndisc_", "arp_rcv", "arp_process", "icmp_rcv", "icmpv6_rcv", "llc_", "stp_", "br_stp_",
-		"udp4_lib_mcast", "udp6_lib_mcast"):
+	case has("igmp", "mld_", "ip6_mc_input", "ip_mc_", "ndisc_", "arp_rcv", "arp_process", "icmp_rcv", "icmpv6_rcv",
+		"llc_", "stp_", "br_stp_", "udp4_lib_mcast", "udp6_lib_mcast"):
 		return Meaning{"nothing here wants the message", true}
 	case has("br_flood"):
 		return Meaning{"the bridge has no other port that may take the frame", true}

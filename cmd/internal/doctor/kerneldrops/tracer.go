@@ -60,7 +60,11 @@ func Open(f Filter) (_ *Tracer, err error) {
 	}
 	counts := func(name string, entries uint32) *ebpf.Map {
 		return create(&ebpf.MapSpec{
-			Name: name, Type: ebpf.Hash, KeySize: uint32(unsafe.Sizeof(key{})), ValueSize: uint32(unsafe.Sizeof(value{})), MaxEntries: entries,
+			Name:       name,
+			Type:       ebpf.Hash,
+			KeySize:    uint32(unsafe.Sizeof(key{})),
+			ValueSize:  uint32(unsafe.Sizeof(value{})),
+			MaxEntries: entries,
 		})
 	}
 	t.flows, t.places = counts("drop_flows", maxFlows), counts("drop_places", maxPlaces)
@@ -91,7 +95,10 @@ func Open(f Filter) (_ *Tracer, err error) {
 	}
 	slices.Sort(skipped)
 	prog, err := ebpf.NewProgram(&ebpf.ProgramSpec{
-		Name: "overlayd_drops", Type: ebpf.RawTracepoint, License: license, Instructions: instructions(l, f, skipped, t.flows, t.places, format),
+		Name:         "overlayd_drops",
+		Type:         ebpf.RawTracepoint,
+		License:      license,
+		Instructions: instructions(l, f, skipped, t.flows, t.places, format),
 	})
 	if err != nil {
 		return nil, err

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 // observation is a symptom with its observer.
@@ -69,11 +69,13 @@ func (m *merger) blame(k kind, all []observation) (out []*fault) {
 		node := m.culprit(k, all)
 		var own []observation
 		all = slices.DeleteFunc(all, func(o observation) bool {
-			is := o.by.Node == node && (k.blame != peer || m.answered[o.Peer]) || o.Peer == node && k.blame != observer
-			if is {
+			asObserver := o.by.Node == node && (k.blame != peer || m.answered[o.Peer])
+			asPeer := o.Peer == node && k.blame != observer
+			blamed := asObserver || asPeer
+			if blamed {
 				own = append(own, o)
 			}
-			return is
+			return blamed
 		})
 		out = append(out, m.describe(k, node, own))
 	}
@@ -119,8 +121,11 @@ func (m *merger) describe(k kind, node string, all []observation) *fault {
 		c.Cause, c.Problem, c.Effect, c.Remedy = rejected.Cause, rejected.Problem, "", rejected.Remedy
 	}
 	direction, down, unexamined := "between it and", "the host is down or disconnected", ""
-	if hears != isHeard {
-		direction = map[bool]string{true: "outbound to", false: "inbound from"}[hears]
+	switch {
+	case hears && !isHeard:
+		direction = "outbound to"
+	case isHeard && !hears:
+		direction = "inbound from"
 	}
 	if len(m.answered) == 1 { // one observer cannot tell these apart
 		down += ", or only the path to it is cut"
@@ -135,7 +140,13 @@ func (m *merger) describe(k kind, node string, all []observation) *fault {
 		c.Arguments = cause.Of(c).With(cause.Args{"peers": labelled, "path": path + labelled, "direction": direction, "down": down}).Args
 	}
 	fill := func(text, peers string) string {
-		return strings.NewReplacer("{peers}", peers, "{path}", path+peers, "{direction}", direction, "{down}", down, "{unexamined}", unexamined).Replace(text)
+		return strings.NewReplacer(
+			"{peers}", peers,
+			"{path}", path+peers,
+			"{direction}", direction,
+			"{down}", down,
+			"{unexamined}", unexamined,
+		).Replace(text)
 	}
 	c.Problem, c.Effect, c.Remedy = fill(c.Problem, labelled), fill(c.Effect, peers), fill(c.Remedy, peers)
 	return c

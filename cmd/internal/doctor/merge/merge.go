@@ -11,8 +11,8 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 type merger struct {
@@ -78,48 +78,72 @@ func scopeOf(f *overlaydv1.Finding) scope {
 	return wholeHost
 }
 
-// symptoms adds the causes of all symptoms that the roots do not explain.
+// symptoms adds the causes of all symptoms that no known cause explains. It goes through the kinds in order. The first kind that a
+// pair of nodes has explains the later symptoms of that pair.
 func (m *merger) symptoms(reports []*peerv1.Report) {
+	byKind := m.sortSymptoms(reports)
+	m.countPairs(slices.Concat(byKind[:rank(Other)]...))
+	explained := map[pair]bool{}
+	for i, k := range kinds {
+		groups := groupByProblem(k, byKind[i])
+		for _, key := range slices.Sorted(maps.Keys(groups)) {
+			unexplained := slices.DeleteFunc(groups[key], func(o observation) bool { return explained[o.pair()] })
+			for _, o := range unexplained {
+				explained[o.pair()] = k.blame >= ratherObserver // both ends may describe one fault differently
+			}
+			m.causes = append(m.causes, m.blame(k, unexplained)...)
+		}
+		for _, o := range byKind[i] {
+			explained[o.pair()] = true
+		}
+	}
+}
+
+// sortSymptoms attributes a symptom to a known cause if it involves the node of that cause. It returns the other valid symptoms,
+// indexed like kinds.
+func (m *merger) sortSymptoms(reports []*peerv1.Report) [][]observation {
 	byKind := make([][]observation, len(kinds))
 	for _, r := range reports {
 		for _, s := range r.Symptoms {
 			o := observation{s, r}
 			if i := slices.IndexFunc(m.causes, func(c *fault) bool { return o.involves(c.Node) }); i >= 0 {
 				m.causes[i].peers = append(m.causes[i].peers, r.Node)
-			} else if s.Finding != nil && s.Peer != r.Node && (s.Kind != Hung || !m.answered[s.Peer]) {
+				continue
+			}
+			disproved := s.Kind == Hung && m.answered[s.Peer] // a node that sends a report does not hang
+			if s.Finding != nil && s.Peer != r.Node && !disproved {
 				byKind[rank(s.Kind)] = append(byKind[rank(s.Kind)], o)
 			}
 		}
 	}
-	explained, counted := map[pair]bool{}, map[pair]bool{}
-	for _, o := range slices.Concat(byKind[:rank(Other)]...) {
-		if !counted[o.pair()] {
-			m.pairs[o.by.Node]++
-			m.pairs[o.Peer]++
+	return byKind
+}
+
+// countPairs fills m.pairs. It counts each pair of nodes once.
+func (m *merger) countPairs(all []observation) {
+	counted := map[pair]bool{}
+	for _, o := range all {
+		if counted[o.pair()] {
+			continue
 		}
 		counted[o.pair()] = true
+		m.pairs[o.by.Node]++
+		m.pairs[o.Peer]++
 	}
-	for i, k := range kinds {
-		groups := map[string][]observation{}
-		typed := !slices.ContainsFunc(byKind[i], func(o observation) bool { return !isTyped(o.Finding) })
-		for _, o := range byKind[i] {
-			key, _ := identity(o.Finding, typed)
-			if k.varies {
-				key = ""
-			}
-			groups[key] = append(groups[key], o)
+}
+
+// groupByProblem groups the observations of one kind that report the same problem. A kind whose text varies forms a single group.
+func groupByProblem(k kind, all []observation) map[string][]observation {
+	groups := map[string][]observation{}
+	typed := !slices.ContainsFunc(all, func(o observation) bool { return !isTyped(o.Finding) })
+	for _, o := range all {
+		key, _ := identity(o.Finding, typed)
+		if k.varies {
+			key = ""
 		}
-		for _, key := range slices.Sorted(maps.Keys(groups)) {
-			open := slices.DeleteFunc(groups[key], func(o observation) bool { return explained[o.pair()] })
-			for _, o := range open {
-				explained[o.pair()] = k.blame >= ratherObserver // both ends may describe one fault differently
-			}
-			m.causes = append(m.causes, m.blame(k, open)...)
-		}
-		for _, o := range byKind[i] {
-			explained[o.pair()] = true
-		}
+		groups[key] = append(groups[key], o)
 	}
+	return groups
 }
 
 // absorb merges a finding into its cause, and reports whether it has one.
@@ -173,8 +197,9 @@ func withoutAnswered(all []*overlaydv1.Finding) []*overlaydv1.Finding {
 			return false
 		}
 		own := addresses(f)
+		isOwn := func(a netip.Addr) bool { return slices.Contains(own, a) }
 		i := slices.IndexFunc(causes, func(c *overlaydv1.Finding) bool {
-			return c.CutOff || c.Check == "path_loss" || slices.ContainsFunc(addresses(c), func(a netip.Addr) bool { return slices.Contains(own, a) })
+			return c.CutOff || c.Check == "path_loss" || slices.ContainsFunc(addresses(c), isOwn)
 		})
 		if i >= 0 {
 			causes[i].Explains = sorted(append(causes[i].Explains, f.Check))

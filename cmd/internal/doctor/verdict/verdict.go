@@ -6,7 +6,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 // Identifiers of checks that change the verdict.
@@ -19,7 +19,8 @@ const (
 
 // Sent reports whether a real packet was tried. Older daemons only list sightings.
 func Sent(res *overlaydv1.ExplainResponse) bool {
-	return res.Sent || len(res.Sightings) > 0 || slices.ContainsFunc(res.Steps, func(s *overlaydv1.Step) bool { return s.Check == CheckSend })
+	isSend := func(s *overlaydv1.Step) bool { return s.Check == CheckSend }
+	return res.Sent || len(res.Sightings) > 0 || slices.ContainsFunc(res.Steps, isSend)
 }
 
 // Of returns the last sentences of an explanation. where is "", or a phrase such as " at db".
@@ -59,7 +60,8 @@ func Of(res *overlaydv1.ExplainResponse, where string) string {
 	default:
 		text = "It should arrive" + where + "."
 	}
-	if res.Outcome == api.OutcomePasses && slices.ContainsFunc(res.Steps, func(s *overlaydv1.Step) bool { return s.Check == CheckLoss && s.Observed && s != end }) {
+	isEarlierLoss := func(s *overlaydv1.Step) bool { return s.Check == CheckLoss && s.Observed && s != end }
+	if res.Outcome == api.OutcomePasses && slices.ContainsFunc(res.Steps, isEarlierLoss) {
 		text += " But the first attempt was lost."
 	}
 	if !Sent(res) && res.Outcome != api.OutcomeUnknown {
