@@ -7,8 +7,8 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/cni/pods"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/vtep"
 )
 
@@ -17,7 +17,8 @@ import (
 func (x *Explainer) maySend(ctx context.Context, req *overlaydv1.ExplainRequest, from *statev1.Endpoint) error {
 	n := x.Cluster.Tables().Network(from.Network)
 	if _, worker := x.Cluster.CallingWorker(ctx); worker && req.Send && n.GetEncrypted() {
-		return api.Errorf(api.Refused, "send", "network %s is encrypted, and a worker cannot send test packets from other hosts: run the command on a manager or on that host, or leave out --send", n.Name)
+		return api.Errorf(api.Refused, "send", "network %s is encrypted, and a worker cannot send test packets from other hosts: "+
+			"run the command on a manager or on that host, or leave out --send", n.Name)
 	}
 	return nil
 }
@@ -27,8 +28,14 @@ func (x *Explainer) maySend(ctx context.Context, req *overlaydv1.ExplainRequest,
 func (x *Explainer) mayWatch(ctx context.Context, to *statev1.Endpoint, p vtep.Packet) error {
 	t := x.Cluster.Tables()
 	n := t.Network(to.Network)
-	if id, worker := x.Cluster.CallingWorker(ctx); worker && n.GetEncrypted() && cmp.Or(t.EndpointByIP(n.Id, p.Src), pods.At(t, "", p.Src.String())).GetNode() != id {
-		return api.Errorf(api.Refused, "", "network %s is encrypted, and a worker can watch it only for packets of its own endpoints there", n.Name)
+	caller, isWorker := x.Cluster.CallingWorker(ctx)
+	if !isWorker || !n.GetEncrypted() {
+		return nil
+	}
+	sender := cmp.Or(t.EndpointByIP(n.Id, p.Src), pods.At(t, "", p.Src.String()))
+	if sender.GetNode() != caller {
+		return api.Errorf(api.Refused, "",
+			"network %s is encrypted, and a worker can watch it only for packets of its own endpoints there", n.Name)
 	}
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/cni/pods"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
 // addresses are the source and the destination of a packet. An invalid one is left open.
@@ -44,9 +44,15 @@ func (want addresses) among(from, to []string) (addresses, error) {
 	}
 	switch a := cmp.Or(want.dst, want.src); {
 	case want.src.IsValid() && want.src.Is4() != a.Is4():
-		return want, api.Errorf(api.Refused, "to", "%v and %v are of different address families: give two IPv4 or two IPv6 addresses, or a name", want.src, want.dst)
+		return want, api.Errorf(api.Refused, "to",
+			"%v and %v are of different address families: give two IPv4 or two IPv6 addresses, or a name", want.src, want.dst)
 	case a.IsValid():
-		return want, api.Errorf(api.Refused, "to", "%v is an %[2]s address, and the other end has no %[2]s address: they cannot talk to each other by it", a, map[bool]string{true: "IPv4", false: "IPv6"}[a.Is4()])
+		family := "IPv6"
+		if a.Is4() {
+			family = "IPv4"
+		}
+		return want, api.Errorf(api.Refused, "to",
+			"%v is an %[2]s address, and the other end has no %[2]s address: they cannot talk to each other by it", a, family)
 	}
 	return want, api.Errorf(api.Refused, "to", "one has only IPv4 addresses and the other only IPv6: they cannot talk to each other")
 }
@@ -79,7 +85,8 @@ func references(from, to *statev1.Endpoint, want addresses) (a, b string, err er
 		}
 		return e.Id
 	}
-	several := chosen.src == want.src && len(candidates(slices.DeleteFunc(slices.Clone(from.Ips), func(ip string) bool { return ip == want.src.String() }), want.src)) > 0
+	otherSources := slices.DeleteFunc(slices.Clone(from.Ips), func(ip string) bool { return ip == want.src.String() })
+	several := chosen.src == want.src && len(candidates(otherSources, want.src)) > 0
 	return encode(from, chosen.src, several), encode(to, chosen.dst, chosen.dst != usual.dst), nil
 }
 

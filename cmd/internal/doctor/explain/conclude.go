@@ -10,8 +10,8 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
 	"github.com/overlayd/overlayd/cmd/internal/netpolicy"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/forward"
 )
 
@@ -23,14 +23,14 @@ type evidence struct {
 	outside      bool // its destination is no endpoint
 	blind        bool // this kernel's drops cannot be read
 
-	near      trace.Fate
-	failed    error                 // of the socket
-	far       *peerv1.WatchResponse // nil if the destination's node did not watch
-	unwatched error                 // why it could not
+	near      trace.Fate            // what this node saw
+	failed    error                 // the error of the sending socket
+	far       *peerv1.WatchResponse // what the destination's node saw; nil if it did not watch
+	unwatched error                 // why the destination's node did not watch
 }
 
-// located reports whether a fate ends with a certain loss. On the host, that takes the kernel's word, or a reply that was
-// seen to go astray: overlayd forwards packets there by other ways than the kernel's tables show.
+// located reports whether a fate ends with a certain loss. A loss on the host needs a drop that the kernel reported, or a reply that
+// was seen on a wrong route. The kernel's tables are no proof there, because overlayd also forwards packets without them.
 func located(f *trace.Fate) bool {
 	return f.Located && (f.End.KernelReason != "" || f.Diverted || f.End.Place != trace.HostName)
 }
@@ -43,42 +43,76 @@ func (e *evidence) conclude(out *overlaydv1.ExplainResponse) {
 			out.Steps[i] = verdict.Amend(s, cause.ID(s.Cause), cause.Args{"sent": true})
 		}
 	}
-	predicted, far := verdict.Last(out.Steps), e.far.GetFate()
-	doomed := out.Outcome == api.OutcomeDrops
-	end := func(s *overlaydv1.Step) { e.end(out, s) }
-	overrule := func() {
-		if doomed {
-			predicted.Outcome, predicted.Decision = api.OutcomeWarns, "predicted, but not seen: "+predicted.Decision
-		}
-	}
 	loss := e.loss(out.Sightings)
+	forwarded := len(e.far.GetPath()) > 0 || e.near.Handover != nil && e.near.Handover.Place == e.client
+	delivered := e.far.GetFate().GetOutcome() == api.OutcomePasses
 	switch {
-	case len(e.far.GetPath()) > 0, e.near.Handover != nil && e.near.Handover.Place == e.client:
+	case forwarded:
 		e.concludeForwarded(out, loss)
-	case loss != nil && doomed && confirms(predicted, loss):
-		predicted.Observed, predicted.KernelReason = true, loss.KernelReason // the prediction knows overlayd's part in it
-	case loss != nil && doomed && misdirects(predicted, loss, out.Arrived):
+	case loss != nil:
+		e.concludeLost(out, loss)
+	case e.near.Answered:
+		e.concludeAnswered(out)
+	case e.udp && delivered && e.near.Outcome() != api.OutcomeDrops: // a datagram needs no reply
+		overrule(out, verdict.Last(out.Steps))
+		e.end(out, e.far.GetFate())
+	case out.Outcome == api.OutcomeDrops: // nothing contradicts the predicted drop, so it stays the last step
+	default:
+		e.concludeUnanswered(out)
+	}
+}
+
+// overrule turns the last predicted step into a warning, if the prediction was a drop.
+func overrule(out *overlaydv1.ExplainResponse, predicted *overlaydv1.Step) {
+	if out.Outcome == api.OutcomeDrops {
+		predicted.Outcome = api.OutcomeWarns
+		predicted.Decision = "predicted, but not seen: " + predicted.Decision
+	}
+}
+
+// concludeLost handles a packet that was seen to be lost. A predicted drop that accounts for the loss stays the last step, because
+// only the prediction knows overlayd's part in it.
+func (e *evidence) concludeLost(out *overlaydv1.ExplainResponse, loss *overlaydv1.Step) {
+	predicted := verdict.Last(out.Steps)
+	dropPredicted := out.Outcome == api.OutcomeDrops
+	switch {
+	case dropPredicted && confirms(predicted, loss):
+		predicted.Observed, predicted.KernelReason = true, loss.KernelReason
+	case dropPredicted && misdirects(predicted, loss, out.Arrived):
 		predicted.Observed, predicted.KernelReason = true, loss.KernelReason
 		predicted.Reason += fmt.Sprintf("; a real one was then lost on %s, at %s: %s", loss.Node, loss.Place, loss.Decision)
-	case loss != nil:
+	default:
 		out.Steps = before(out.Steps, loss, out.Arrived)
 		if slices.Contains(out.Steps, predicted) {
-			overrule()
+			overrule(out, predicted)
 		}
-		end(loss)
-	case e.near.Answered && predicted.GetCheck() == "pass" && out.Outcome == api.OutcomeUnknown:
+		e.end(out, loss)
+	}
+}
+
+// concludeAnswered handles a packet that got a reply. The outcome is unknown if the reply may not be the destination's.
+func (e *evidence) concludeAnswered(out *overlaydv1.ExplainResponse) {
+	predicted := verdict.Last(out.Steps)
+	seenAtDestination := e.far.GetFate().GetOutcome() == api.OutcomePasses
+	tracedToOutside := e.outside && !e.blind
+	switch {
+	case out.Outcome == api.OutcomeUnknown && predicted.GetCheck() == "pass":
 		out.Arrived = false
-		end(verdict.Unknown(cause.StepHostReplies, nil))
-	case e.near.Answered && doomed && far.GetOutcome() != api.OutcomePasses && (e.blind || !e.outside):
+		e.end(out, verdict.Unknown(cause.StepHostReplies, nil))
+	case out.Outcome == api.OutcomeDrops && !seenAtDestination && !tracedToOutside:
 		out.Arrived = e.far.GetArrived()
-		end(verdict.Unknown(cause.StepContradicted, nil))
-	case e.near.Answered:
-		overrule()
-		end(verdict.Passes(verdict.CheckSend, "a real one got its reply", ""))
-	case e.udp && far.GetOutcome() == api.OutcomePasses && e.near.Outcome() != api.OutcomeDrops:
-		overrule()
-		end(far)
-	case doomed: // the last step has the cause
+		e.end(out, verdict.Unknown(cause.StepContradicted, nil))
+	default:
+		overrule(out, predicted)
+		e.end(out, verdict.Passes(verdict.CheckSend, "a real one got its reply", ""))
+	}
+}
+
+// concludeUnanswered handles a packet that got no reply, although no drop was predicted or located. The first case that applies
+// has the most specific evidence. The last four are for UDP, where a missing reply proves nothing.
+func (e *evidence) concludeUnanswered(out *overlaydv1.ExplainResponse) {
+	predicted, far := verdict.Last(out.Steps), e.far.GetFate()
+	switch {
 	case far.GetOutcome() == api.OutcomeUnknown:
 		out.Steps = before(out.Steps, far, out.Arrived)
 		e.fail(out, far)
@@ -96,7 +130,7 @@ func (e *evidence) conclude(out *overlaydv1.ExplainResponse) {
 		e.fail(out, s)
 	case e.outside: // Unchecked names the rest of the way
 	case e.far == nil:
-		end(lastSeen(out, cause.StepUnwatched, cause.Args{}))
+		e.end(out, lastSeen(out, cause.StepUnwatched, cause.Args{}))
 	case len(e.far.Sightings) > 0 && e.far.Sightings[len(e.far.Sightings)-1].Seen:
 		out.Unchecked = append(out.Unchecked, "drops between the destination's interface and its socket, which its node cannot see")
 	default:
@@ -171,7 +205,7 @@ func sameCause(predicted, loss *overlaydv1.Step) bool {
 	return predicted.Check == loss.Check || isRule && loss.Check == "firewall"
 }
 
-// misdirects reports whether a predicted step sends the frame to the wrong station, so that a loss further on is its effect.
+// misdirects reports whether a predicted step sends the frame to the wrong MAC address, so that a loss further on is its effect.
 func misdirects(predicted, loss *overlaydv1.Step, arrived bool) bool {
 	wrong := verdict.Is(predicted, cause.StepStaleNeighbor) && (predicted.Check == "answer") == arrived
 	return wrong && slices.Contains([]string{"forward", "neighbor", "bridge", "address"}, loss.Check)
@@ -187,7 +221,8 @@ func (e *evidence) loss(sightings []*overlaydv1.Sighting) *overlaydv1.Step {
 	if located(&e.near) {
 		return e.near.End
 	}
-	if s := e.far.GetFate(); s.GetOutcome() == api.OutcomeDrops && (!e.near.Answered || s.Check == verdict.CheckHandshake) { // otherwise a later attempt has passed
+	// If the client got a reply, a later attempt has passed. Then only a drop during the handshake counts.
+	if s := e.far.GetFate(); s.GetOutcome() == api.OutcomeDrops && (!e.near.Answered || s.Check == verdict.CheckHandshake) {
 		return s
 	}
 	return nil

@@ -15,9 +15,9 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/trace"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/probe"
@@ -155,7 +155,8 @@ func (x *Explainer) Arrives(_ context.Context, req *peerv1.ArriveRequest) (*peer
 	case a.Uplink != "":
 		res.Steps = verdict.At("", x.place(to), verdict.Drops(cause.StepFaultyTAP, cause.Args{"fault": a.Uplink, "inbound": true}))
 	default:
-		res.Steps = verdict.At("", x.place(to), append(decision, verdict.Passes("arrive", "overlayd takes it, and the bridge of the network delivers it", ""))...)
+		arrives := verdict.Passes("arrive", "overlayd takes it, and the bridge of the network delivers it", "")
+		res.Steps = verdict.At("", x.place(to), append(decision, arrives)...)
 		var steps []*overlaydv1.Step
 		var d *vtep.Departure
 		if pods.Is(to) {
@@ -182,18 +183,31 @@ func heardAgo(host Host, source netip.Addr) int64 {
 	return -1
 }
 
+// summarizeTests reads the results of test packets. plainBack says that small plain ones came back. smallLost says that no small
+// VXLAN one did. largeLost says that no full-size VXLAN one did, although other full-size ones came back.
+func summarizeTests(tests []pathmtu.TestResult) (plainBack, smallLost, largeLost bool) {
+	anyLargeBack := slices.ContainsFunc(tests, func(r pathmtu.TestResult) bool { return r.Full && r.Back > 0 })
+	for _, r := range tests {
+		vxlanLost := r.Shape == probe.ShapeVXLAN && r.Back == 0
+		switch {
+		case r.Shape == probe.ShapePlain && !r.Full:
+			plainBack = r.Back > 0
+		case vxlanLost && !r.Full:
+			smallLost = true
+		case vxlanLost && anyLargeBack:
+			largeLost = true
+		}
+	}
+	return plainBack, smallLost, largeLost
+}
+
 // underlay checks whether a path carries packets. heard: the remote host has just received something from this one.
 // asked: it answered the control request. sealed: the packet is encrypted, so the remote daemon must be running.
 func underlay(p *vtep.PathStatus, heard, asked, sealed bool) *overlaydv1.Step {
-	var tested, eaten, large bool
-	for _, r := range p.Tests {
-		if !r.Full && r.Shape == probe.ShapePlain {
-			tested = r.Back > 0
-		}
-		eaten = eaten || !r.Full && r.Shape == probe.ShapeVXLAN && r.Back == 0
-		large = large || r.Full && r.Back == 0 && r.Shape == probe.ShapeVXLAN && slices.ContainsFunc(p.Tests, func(o pathmtu.TestResult) bool { return o.Full && o.Back > 0 })
-	}
-	reachable := slices.ContainsFunc(p.Candidates, func(c vtep.CandidateStatus) bool { return c.Chosen && c.State == pathmtu.StateReachable.String() })
+	tested, smallLost, largeLost := summarizeTests(p.Tests)
+	reachable := slices.ContainsFunc(p.Candidates, func(c vtep.CandidateStatus) bool {
+		return c.Chosen && c.State == pathmtu.StateReachable.String()
+	})
 	probed := !slices.ContainsFunc(p.Candidates, func(c vtep.CandidateStatus) bool { return c.State == vtep.StateNotProbed })
 	size := fmt.Sprintf("the path carries packets of %d bytes", p.PathMTU)
 	// The kernel of a host without its daemon refuses probes, and still forwards by the fast path.
@@ -208,9 +222,9 @@ func underlay(p *vtep.PathStatus, heard, asked, sealed bool) *overlaydv1.Step {
 		return verdict.Drops(cause.StepPeerUnreachable, cause.Args{"problem": p.Problem})
 	case p.Loss.Lossy():
 		return verdict.Warns(cause.StepUnderlayLoss, cause.Args{"percent": fmt.Sprintf("%.0f", 100*p.Loss.Ratio())})
-	case tested && eaten:
+	case tested && smallLost:
 		return verdict.Drops(cause.StepVXLANEaten, nil)
-	case tested && large:
+	case tested && largeLost:
 		return verdict.Warns(cause.StepLargeVXLANEaten, nil)
 	case tested:
 		return verdict.Passes("path", "the underlay carries it", "test packets came back just now, and "+size)

@@ -13,10 +13,10 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/link"
@@ -84,7 +84,13 @@ func (x *Explainer) Explain(ctx context.Context, req *overlaydv1.ExplainRequest)
 }
 
 // between explains one pair of ends. service is the address by which the client reaches the server, or "".
-func (x *Explainer) between(ctx context.Context, req *overlaydv1.ExplainRequest, from, to *statev1.Endpoint, service string) (*overlaydv1.ExplainResponse, error) {
+func (x *Explainer) between(
+	ctx context.Context,
+	req *overlaydv1.ExplainRequest,
+	from,
+	to *statev1.Endpoint,
+	service string,
+) (*overlaydv1.ExplainResponse, error) {
 	self, _ := x.Cluster.Self()
 	want := addresses{given(req.From), given(req.To)}
 	if service != "" {
@@ -107,18 +113,21 @@ func (x *Explainer) between(ctx context.Context, req *overlaydv1.ExplainRequest,
 	}
 	switch {
 	case first == "":
-		return nil, api.Errorf(api.NotFound, "from", "neither %s nor %s is an endpoint or a host of the cluster: see `overlayctl endpoint ls`", req.From, req.To)
+		return nil, api.Errorf(api.NotFound, "from",
+			"neither %s nor %s is an endpoint or a host of the cluster: see `overlayctl endpoint ls`", req.From, req.To)
 	case outside(from) && req.Send && from.Node != "" && pods.Is(to):
 		return nil, api.Errorf(api.Invalid, "send", "%s is a node, and only pods send test packets: leave out --send", req.From)
 	case outside(from) && req.Send:
-		return nil, api.Errorf(api.Invalid, "send", "%s is outside of the cluster, so overlayd cannot send from it: leave out --send", req.From)
+		return nil, api.Errorf(api.Invalid, "send",
+			"%s is outside of the cluster, so overlayd cannot send from it: leave out --send", req.From)
 	}
 	a, b, err := references(from, to, want)
 	if err != nil {
 		return nil, err
 	}
 	ask := &peerv1.ExplainRequest{
-		ServiceAddress: service, Request: &overlaydv1.ExplainRequest{From: a, To: b, Protocol: req.Protocol, Port: req.Port, Send: req.Send},
+		ServiceAddress: service,
+		Request:        &overlaydv1.ExplainRequest{From: a, To: b, Protocol: req.Protocol, Port: req.Port, Send: req.Send},
 	}
 	if first == self {
 		return x.follow(ctx, ask)

@@ -15,8 +15,8 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/loop"
@@ -41,7 +41,8 @@ func (x *Explainer) Inspect(ctx context.Context) (out []*overlaydv1.Finding) {
 	}
 	containers := func(network, node string) []*statev1.Endpoint {
 		all := slices.DeleteFunc(t.Endpoints(network, node), func(e *statev1.Endpoint) bool {
-			return endpoint.Idle(e) || e.LeaseEnd != nil || len(e.Ips) == 0 || len(convert.Blocks(e)) > 0 || t.Network(e.Network).GetIngress()
+			isContainer := len(e.Ips) > 0 && len(convert.Blocks(e)) == 0
+			return endpoint.Idle(e) || e.LeaseEnd != nil || !isContainer || t.Network(e.Network).GetIngress()
 		})
 		rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] }) // another run checks others
 		return all
@@ -65,9 +66,15 @@ func (x *Explainer) Inspect(ctx context.Context) (out []*overlaydv1.Finding) {
 		if s := x.inspect(host, e, others[e.Network]); s != nil {
 			c := cause.Of(s).With(cause.Args{"where": x.container(e) + ", " + s.Place}) // keeps the findings of containers apart
 			out = append(out, &overlaydv1.Finding{
-				Weight: api.WeightRisk, Check: "container_" + s.Check, Network: t.Network(e.Network).GetName(),
-				Cause: s.Cause, Arguments: c.Args, Subjects: append([]string{convert.Title(e)}, e.Ips...),
-				Problem: fmt.Sprintf("%s, %s: %s: %s", x.container(e), s.Place, s.Decision, s.Reason), Effect: "such connections fail", Remedy: s.Remedy,
+				Weight:    api.WeightRisk,
+				Check:     "container_" + s.Check,
+				Network:   t.Network(e.Network).GetName(),
+				Cause:     s.Cause,
+				Arguments: c.Args,
+				Subjects:  append([]string{convert.Title(e)}, e.Ips...),
+				Problem:   fmt.Sprintf("%s, %s: %s: %s", x.container(e), s.Place, s.Decision, s.Reason),
+				Effect:    "such connections fail",
+				Remedy:    s.Remedy,
 			})
 		}
 	}
@@ -98,7 +105,8 @@ func (x *Explainer) inspect(host Host, e *statev1.Endpoint, others []*statev1.En
 	for _, o := range others {
 		p := vtep.Packet{Dst: address(o), Protocol: header.ProtoICMP}
 		d, err := host.Depart(network, id, p)
-		if err != nil || d.Container.Lost != nil || d.Unanswered != forward.NotDropped && d.Way.NextHop == p.Dst { // one of them has just left
+		// One of the two containers may have just left.
+		if err != nil || d.Container.Lost != nil || d.Unanswered != forward.NotDropped && d.Way.NextHop == p.Dst {
 			continue
 		}
 		steps := leave(d, p)

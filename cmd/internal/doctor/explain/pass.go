@@ -16,9 +16,9 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/trace"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/holders"
@@ -32,70 +32,105 @@ import (
 // pass traces a packet through the host's IP stack, to be routed or delivered locally. It arrives on device, or from
 // outside if device is "".
 func (w *walk) pass(ctx context.Context, host Host, device string, p vtep.Packet) {
-	step := func(s *overlaydv1.Step) { w.here("routes of this host", s) }
 	r, err := host.Pass(device, p)
 	if err != nil {
-		step(unchecked("pass", "the way through this host", err))
+		w.inRoutes(unchecked("pass", "the way through this host", err))
 		return
 	}
-	if strings.HasPrefix(r.Way.Device, ruleset.DevicePrefix) && !r.Led.IsValid() && outside(w.to) {
-		w.here("routes of this host", w.intoNetwork(p, r.Way.Device)...)
+	continues := w.checkPassage(device, p, r)
+	if !continues {
+		return
+	}
+	if r.Way.Here {
+		w.inRoutes(taken(r, netip.AddrPortFrom(p.Dst, p.DstPort)))
+		return
+	}
+	if r.Led.IsValid() {
+		p = w.applyDNAT(p, r)
+	}
+	w.passOn(ctx, host, device, p, r)
+}
+
+// inRoutes adds steps at the routes of this host.
+func (w *walk) inRoutes(steps ...*overlaydv1.Step) { w.here("routes of this host", steps...) }
+
+// checkPassage adds the steps for all that can stop a packet on this host: network policy, routes, the firewall and routing rules.
+// It reports whether the packet gets through.
+func (w *walk) checkPassage(device string, p vtep.Packet, r *vtep.Passage) bool {
+	toGatewayInterface := strings.HasPrefix(r.Way.Device, ruleset.DevicePrefix)
+	if toGatewayInterface && !r.Led.IsValid() && outside(w.to) {
+		w.inRoutes(w.intoNetwork(p, r.Way.Device)...)
 		if w.over() {
-			return
+			return false
 		}
 	}
 	w.here("this host", w.podPolicy(r, p)...)
 	if w.over() {
-		return
+		return false
 	}
-	switch {
-	case r.Dropped && r.Reason != forward.NotDropped:
-		step(droppedOnHost(r.Reason, r.Stack.Request.NoTrack))
-		return
-	case r.Dropped:
-		step(verdict.As("pass", verdict.Drops(cause.StepDropped, cause.Args{"what": "it", "meaning": r.Rule})))
-		return
-	case r.NoWay != nil && errors.Is(r.NoWay, unix.EHOSTUNREACH) && w.routedTo(p, "") != nil:
-		step(lost(&vtep.NoPodError{Address: p.Dst}))
-		return
-	case r.NoWay != nil:
-		step(notRouted(r.NoWay, p.Dst))
-		return
+	if s := w.droppedOrUnrouted(p, r); s != nil {
+		w.inRoutes(s)
+		return false
 	}
 	w.here("this host", verdict.Filtered(r.Stack.Handshake, nil, verdict.OnHost)...)
 	if w.over() {
 		if len(r.Obstacles) > 0 {
 			w.steps[len(w.steps)-1] = verdict.Amend(verdict.Last(w.steps), cause.StepForwardRule, cause.Args{"obstacle": r.Obstacles[0]})
 		}
-		return
+		return false
 	}
 	w.here("this host", w.diverted(device, p, r)...)
-	if w.over() {
+	return !w.over()
+}
+
+// droppedOrUnrouted returns the step for a packet that overlayd's rules drop or that has no route. It returns nil for any other.
+func (w *walk) droppedOrUnrouted(p vtep.Packet, r *vtep.Passage) *overlaydv1.Step {
+	switch {
+	case r.Dropped && r.Reason != forward.NotDropped:
+		return droppedOnHost(r.Reason, r.Stack.Request.NoTrack)
+	case r.Dropped:
+		return verdict.As("pass", verdict.Drops(cause.StepDropped, cause.Args{"what": "it", "meaning": r.Rule}))
+	case errors.Is(r.NoWay, unix.EHOSTUNREACH) && w.routedTo(p, "") != nil:
+		return lost(&vtep.NoPodError{Address: p.Dst})
+	case r.NoWay != nil:
+		return notRouted(r.NoWay, p.Dst)
+	}
+	return nil
+}
+
+// applyDNAT adds the steps for a published port. It returns the packet with its new destination, r.Led.
+func (w *walk) applyDNAT(p vtep.Packet, r *vtep.Passage) vtep.Packet {
+	why := fmt.Sprintf("port %d is published", p.DstPort)
+	if rule := r.Stack.DNAT; rule != nil && !strings.HasPrefix(rule.Base.Table.Name, "overlayd-") {
+		why += " by " + rule.String()
+	}
+	w.inRoutes(verdict.Passes("publish", fmt.Sprintf("this host forwards it (DNAT) to %v", r.Led), why))
+	p.Dst, p.DstPort = r.Led.Addr(), r.Led.Port()
+	if others := len(r.Stack.Request.Targets) - 1; others > 0 {
+		w.unchecked = append(w.unchecked, fmt.Sprintf("%d more replicas behind that port", others))
+	}
+	byRoutingMesh := r.Own && w.Cluster.Tables().Network(w.inside(p).GetNetwork()).GetIngress()
+	if byRoutingMesh {
+		w.noteMeshSource(p.Src, r)
+	}
+	return p
+}
+
+// noteMeshSource adds the step that says which source address a task behind the routing mesh sees.
+func (w *walk) noteMeshSource(client netip.Addr, r *vtep.Passage) {
+	if r.Stack.Request.SNAT.Comment != balance.KeepsSource {
+		decision := fmt.Sprintf("the task sees the address %v in place of the client's", r.Way.Src)
+		w.inRoutes(verdict.Passes("publish", decision, "the routing mesh masquerades it"))
 		return
 	}
-	if r.Way.Here {
-		step(taken(r, netip.AddrPortFrom(p.Dst, p.DstPort)))
-		return
-	}
-	if r.Led.IsValid() {
-		why := fmt.Sprintf("port %d is published", p.DstPort)
-		if rule := r.Stack.DNAT; rule != nil && !strings.HasPrefix(rule.Base.Table.Name, "overlayd-") {
-			why += " by " + rule.String()
-		}
-		step(verdict.Passes("publish", fmt.Sprintf("this host forwards it (DNAT) to %v", r.Led), why))
-		p.Dst, p.DstPort = r.Led.Addr(), r.Led.Port()
-		if others := len(r.Stack.Request.Targets) - 1; others > 0 {
-			w.unchecked = append(w.unchecked, fmt.Sprintf("%d more replicas behind that port", others))
-		}
-	}
-	if to := w.inside(p); r.Own && r.Led.IsValid() && w.Cluster.Tables().Network(to.GetNetwork()).GetIngress() {
-		if r.Stack.Request.SNAT.Comment == balance.KeepsSource {
-			step(verdict.Passes("publish", fmt.Sprintf("the task sees the client's address %v", p.Src), "its service has the label overlayd.mesh.client-address"))
-			w.unchecked = append(w.unchecked, fmt.Sprintf("the task's rules and routes for that address, because the trace goes on from %v", r.Way.Src))
-		} else {
-			step(verdict.Passes("publish", fmt.Sprintf("the task sees the address %v in place of the client's", r.Way.Src), "the routing mesh masquerades it"))
-		}
-	}
+	decision := fmt.Sprintf("the task sees the client's address %v", client)
+	w.inRoutes(verdict.Passes("publish", decision, "its service has the label overlayd.mesh.client-address"))
+	w.unchecked = append(w.unchecked,
+		fmt.Sprintf("the task's rules and routes for that address, because the trace goes on from %v", r.Way.Src))
+}
+
+// passOn follows a packet that this host forwards: to a pod, into a network, to a local container, to a node, or out of the cluster.
+func (w *walk) passOn(ctx context.Context, host Host, device string, p vtep.Packet, r *vtep.Passage) {
 	source := natSource(r)
 	if r.Own {
 		p.Src = cmp.Or(source, r.Way.Src)
@@ -103,29 +138,38 @@ func (w *walk) pass(ctx context.Context, host Host, device string, p vtep.Packet
 	if to := w.routedTo(p, r.Way.Device); to != nil {
 		w.forward(ctx, host, to, p, r)
 		return
-	} else if strings.HasPrefix(r.Way.Device, convert.RoutedDevice) {
-		step(verdict.Unknown(cause.StepNoBlock, cause.Args{"destination": p.Dst}))
+	}
+	if strings.HasPrefix(r.Way.Device, convert.RoutedDevice) {
+		w.inRoutes(verdict.Unknown(cause.StepNoBlock, cause.Args{"destination": p.Dst}))
 		return
 	}
-	if to := w.inside(p); to != nil && (r.Led.IsValid() || strings.HasPrefix(r.Way.Device, ruleset.DevicePrefix)) {
+	entersNetwork := r.Led.IsValid() || strings.HasPrefix(r.Way.Device, ruleset.DevicePrefix)
+	if to := w.inside(p); to != nil && entersNetwork {
 		w.route(ctx, host, to, p)
 		return
 	}
+	forwards := "this host forwards it via " + r.Way.Device
 	if to := w.attached(r.Endpoint); to != nil {
-		step(verdict.Passes("pass", "this host forwards it via "+r.Way.Device, fmt.Sprintf("%s has the address %v there", w.container(to), p.Dst)))
+		w.inRoutes(verdict.Passes("pass", forwards, fmt.Sprintf("%s has the address %v there", w.container(to), p.Dst)))
 		w.hand(host, to, p.Bytes(0), true)
 		return
 	}
 	if !outside(w.to) {
-		step(verdict.Drops(cause.StepOtherNetwork, cause.Args{"device": r.Way.Device, "network": w.place(w.to)}))
+		w.inRoutes(verdict.Drops(cause.StepOtherNetwork, cause.Args{"device": r.Way.Device, "network": w.place(w.to)}))
 		return
 	}
 	// Only the host where a packet starts asks the next one, so that no loop can form.
-	if n := w.node(p.Dst); n != nil && n.Name != w.self() && (device != "" || r.Stack.Request.Packet.FromLocal) {
-		step(verdict.Passes("pass", "this host forwards it via "+r.Way.Device, fmt.Sprintf("%v is an address of %s", p.Dst, n.Name)))
+	startsHere := device != "" || r.Stack.Request.Packet.FromLocal
+	if n := w.node(p.Dst); n != nil && n.Name != w.self() && startsHere {
+		w.inRoutes(verdict.Passes("pass", forwards, fmt.Sprintf("%v is an address of %s", p.Dst, n.Name)))
 		w.enter(ctx, n, p)
 		return
 	}
+	w.leaveCluster(p, r, source)
+}
+
+// leaveCluster ends the trace of a packet whose destination is outside of the cluster. source is its address after SNAT, if known.
+func (w *walk) leaveCluster(p vtep.Packet, r *vtep.Passage, source netip.Addr) {
 	out := verdict.Passes("pass", "", "the destination is outside of the cluster, so the trace ends here")
 	w.egress = &egress{step: out, device: r.Way.Device}
 	w.egress.from(source)
@@ -133,9 +177,9 @@ func (w *walk) pass(ctx context.Context, host Host, device string, p vtep.Packet
 	if err == nil && way.Device == r.Way.Device {
 		out.Reason = way.String() + "; " + out.Reason
 	}
-	step(out)
+	w.inRoutes(out)
 	if w.aside && !r.Own {
-		step(verdict.Unknown(cause.StepNotMasqueraded, cause.Args{"source": p.Src}))
+		w.inRoutes(verdict.Unknown(cause.StepNotMasqueraded, cause.Args{"source": p.Src}))
 	}
 	w.unchecked = append(w.unchecked, fmt.Sprintf("the way from %s to %v, and the server there", w.self(), p.Dst))
 }
@@ -195,7 +239,10 @@ func notRouted(err error, to netip.Addr) *overlaydv1.Step {
 // if the request came in on a device, and otherwise the request to a published port.
 func (w *walk) diverted(device string, p vtep.Packet, r *vtep.Passage) []*overlaydv1.Step {
 	astray := func(way *trace.Way, err error) bool {
-		return err == nil && way.ByRule() && !strings.HasPrefix(way.Device, ruleset.DevicePrefix) && !strings.HasPrefix(way.Device, convert.RoutedDevice)
+		if err != nil || !way.ByRule() {
+			return false
+		}
+		return !strings.HasPrefix(way.Device, ruleset.DevicePrefix) && !strings.HasPrefix(way.Device, convert.RoutedDevice)
 	}
 	in, server := r.Way.Device, cmp.Or(r.Led.Addr(), p.Dst)
 	if r.Way.Here {
@@ -224,7 +271,8 @@ func taken(r *vtep.Passage, to netip.AddrPort) *overlaydv1.Step {
 		}
 		return verdict.Redirected(s, to, netip.AddrPortFrom(p.Dst, p.DstPort), r.Stack.DNAT, verdict.OnHost)
 	}
-	names, _ := holders.Port(map[byte]string{header.ProtoTCP: "tcp", header.ProtoUDP: "udp"}[p.Protocol], netip.AddrPortFrom(p.Dst, p.DstPort))
+	protocol := map[byte]string{header.ProtoTCP: "tcp", header.ProtoUDP: "udp"}[p.Protocol]
+	names, _ := holders.Port(protocol, netip.AddrPortFrom(p.Dst, p.DstPort))
 	if len(names) > 0 && strings.HasPrefix(names[0], "docker") {
 		target := to.String()
 		if p.Protocol == header.ProtoUDP {
@@ -250,7 +298,8 @@ func (w *walk) enter(ctx context.Context, n *statev1.Node, p vtep.Packet) {
 // inside returns the endpoint that has the destination of a packet, or nil. A Swarm's subnet may overlap the one that the host routes to.
 func (w *walk) inside(p vtep.Packet) (found *statev1.Endpoint) {
 	for _, n := range w.Cluster.Tables().Networks() {
-		if e := w.Cluster.Tables().EndpointByIP(n.Id, convert.MeshAddress4(n, p.Dst)); e != nil && (found == nil || n.Docker.GetSwarm() == "") {
+		e := w.Cluster.Tables().EndpointByIP(n.Id, convert.MeshAddress4(n, p.Dst))
+		if e != nil && (found == nil || n.Docker.GetSwarm() == "") {
 			found = e
 		}
 	}
@@ -274,8 +323,11 @@ func (w *walk) onward(ctx context.Context, host Host, gateway, to *statev1.Endpo
 	leg := &walk{Explainer: w.Explainer, req: w.req, from: gateway, to: to, steps: w.steps, unchecked: w.unchecked}
 	if d, err := host.Depart(network, id, p); err != nil {
 		leg.here(w.place(to), unchecked("forward", "the way into the network", err))
-	} else if leg.here(w.container(gateway), leave(d, p)...); !leg.over() {
-		leg.carry(ctx, host, network, d)
+	} else {
+		leg.here(w.container(gateway), leave(d, p)...)
+		if !leg.over() {
+			leg.carry(ctx, host, network, d)
+		}
 	}
 	w.steps, w.unchecked, w.silent = leg.steps, leg.unchecked, leg.silent
 }

@@ -16,17 +16,20 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/merge"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/vtep"
 )
 
 // resolvePods replaces pod names and addresses in the request with pod IDs. It also returns the match for the
 // destination.
-func (x *Explainer) resolvePods(ctx context.Context, req *overlaydv1.ExplainRequest) (_ *overlaydv1.ExplainRequest, to pods.Match, err error) {
+func (x *Explainer) resolvePods(
+	ctx context.Context,
+	req *overlaydv1.ExplainRequest,
+) (_ *overlaydv1.ExplainRequest, to pods.Match, err error) {
 	req = proto.CloneOf(req)
 	for _, text := range []*string{&req.From, &req.To} {
-		to = (pods.Match{})
+		to = pods.Match{}
 		if slices.ContainsFunc(x.find(*text), func(e *statev1.Endpoint) bool { return e.Node != "" }) {
 			continue
 		}
@@ -55,7 +58,12 @@ func (x *Explainer) backend(b pods.Backend) *statev1.Endpoint {
 }
 
 // toClusterIP explains a connection to a Service of Kubernetes, for each of its backends.
-func (x *Explainer) toClusterIP(ctx context.Context, req *overlaydv1.ExplainRequest, client string, to pods.Match) (*overlaydv1.ExplainResponse, error) {
+func (x *Explainer) toClusterIP(
+	ctx context.Context,
+	req *overlaydv1.ExplainRequest,
+	client string,
+	to pods.Match,
+) (*overlaydv1.ExplainResponse, error) {
 	from, s := cmp.Or(x.find(client)...), to.Service
 	if from == nil {
 		return nil, unknownEnd("from", req.From)
@@ -106,7 +114,8 @@ func (w *walk) proxy(host Host, service netip.AddrPort, p vtep.Packet) {
 	case err != nil:
 		step = unchecked(verdict.CheckDoubt, "its rules", err)
 	case slices.Contains(r.Stack.Request.Targets, backend):
-		step = verdict.Passes("service", fmt.Sprintf("translates the ClusterIP %v to %v", service, backend), fmt.Sprintf("that is 1 of %d endpoints that get new connections", distinct(r.Stack.Request.Targets)))
+		step = verdict.Passes("service", fmt.Sprintf("translates the ClusterIP %v to %v", service, backend),
+			fmt.Sprintf("that is 1 of %d endpoints that get new connections", distinct(r.Stack.Request.Targets)))
 	case r.Led.IsValid():
 		step = verdict.Unknown(cause.StepOtherEndpoints, cause.Args{"service": service, "backend": backend})
 	case r.Way.Here:

@@ -9,8 +9,8 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/discovery/catalog"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 // maxPairs is how many pairs of replicas one request follows.
@@ -38,7 +38,12 @@ func replicaPairs(from, to []*statev1.Endpoint) (pairs [][2]*statev1.Endpoint) {
 }
 
 // betweenReplicas follows a packet for each pair.
-func (x *Explainer) betweenReplicas(ctx context.Context, req *overlaydv1.ExplainRequest, pairs [][2]*statev1.Endpoint, service string) (*overlaydv1.ExplainResponse, error) {
+func (x *Explainer) betweenReplicas(
+	ctx context.Context,
+	req *overlaydv1.ExplainRequest,
+	pairs [][2]*statev1.Endpoint,
+	service string,
+) (*overlaydv1.ExplainResponse, error) {
 	var tries []attempt
 	for _, pair := range pairs {
 		tries = append(tries, attempt{req, pair[0], pair[1], service})

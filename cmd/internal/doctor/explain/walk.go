@@ -12,9 +12,9 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/internal/policy"
@@ -50,7 +50,13 @@ func (w *walk) unanswered(node string, err error) {
 func (w *walk) over() bool { return verdict.Ended(w.steps) }
 
 func (w *walk) response() *overlaydv1.ExplainResponse {
-	out := &overlaydv1.ExplainResponse{Steps: w.steps, Outcome: api.OutcomePasses, From: w.title(w.from), To: w.title(w.to), Unchecked: w.unchecked}
+	out := &overlaydv1.ExplainResponse{
+		Steps:     w.steps,
+		Outcome:   api.OutcomePasses,
+		From:      w.title(w.from),
+		To:        w.title(w.to),
+		Unchecked: w.unchecked,
+	}
 	for _, s := range w.steps {
 		if s.Outcome == api.OutcomeDrops || s.Outcome == api.OutcomeUnknown {
 			out.Outcome = s.Outcome
@@ -129,19 +135,31 @@ func (x *Explainer) follow(ctx context.Context, ask *peerv1.ExplainRequest) (*ov
 		}
 	}
 	if outside(from) && host != nil {
-		if w.node(p.Src).GetName() != w.self() {
-			w.unchecked = append(w.unchecked, fmt.Sprintf("the network between %v and %s, such as a security group", p.Src, w.self()))
-		}
-		w.pass(ctx, host, "", p)
+		w.fromOutside(ctx, host, p)
 		return w.response(), nil
 	}
-	network, id, ok := x.Directory.InVTEP(from)
+	return w.fromEndpoint(ctx, host, p, ask.ServiceAddress)
+}
+
+// fromOutside traces a packet whose sender is no endpoint, from where it enters this host's IP stack.
+func (w *walk) fromOutside(ctx context.Context, host Host, p vtep.Packet) {
+	if w.node(p.Src).GetName() != w.self() {
+		w.unchecked = append(w.unchecked, fmt.Sprintf("the network between %v and %s, such as a security group", p.Src, w.self()))
+	}
+	w.pass(ctx, host, "", p)
+}
+
+// fromEndpoint traces a packet from a local endpoint, and sends a real one if requested. host may be nil. serviceAddress is the
+// address by which the client reaches the server, or "".
+func (w *walk) fromEndpoint(ctx context.Context, host Host, p vtep.Packet, serviceAddress string) (*overlaydv1.ExplainResponse, error) {
+	network, id, ok := w.Directory.InVTEP(w.from)
 	if !ok || host == nil {
-		w.here(w.container(from), lost(errDetached))
+		w.here(w.container(w.from), lost(errDetached))
 		return w.response(), nil
 	}
-	if service, err := netip.ParseAddr(ask.ServiceAddress); err == nil {
-		if err := w.balance(host, network, id, service, p); err != nil || w.over() {
+	if service, err := netip.ParseAddr(serviceAddress); err == nil { // a virtual IP has no port, unlike a ClusterIP
+		err := w.balance(host, network, id, service, p)
+		if err != nil || w.over() {
 			return w.response(), err
 		}
 	}
@@ -149,23 +167,24 @@ func (x *Explainer) follow(ctx context.Context, ask *peerv1.ExplainRequest) (*ov
 	if err != nil {
 		return nil, err
 	}
-	if other := x.attached(d.Sibling); other != nil { // its route leads to another of its networks
-		network, id, _ = x.Directory.InVTEP(other)
+	// The container's route may lead to another of its networks. The caller then needs the permission to send on that one too.
+	if other := w.attached(d.Sibling); other != nil {
+		w.from = other
+		network, id, _ = w.Directory.InVTEP(other)
 		d, err = host.Depart(network, id, p)
-		w.from, err = other, cmp.Or(err, x.maySend(ctx, req, other))
-		if err != nil {
+		if err := cmp.Or(err, w.maySend(ctx, w.req, other)); err != nil {
 			return nil, err
 		}
 	}
 	w.depart(ctx, host, network, d, p)
 	out := w.response()
-	if req.Send && d.Container.Lost == nil {
+	if w.req.Send && d.Container.Lost == nil {
 		err = w.send(ctx, host, d.Container.NetNS, p, out)
-		if ask.ServiceAddress != "" {
+		if serviceAddress != "" {
 			out.Unchecked = append(out.Unchecked, "a real packet to the service's address, because this one went directly to the replica")
 		}
 	}
-	doubtAbsence(out, w.self(), func() error { return x.confirm(ctx) })
+	doubtAbsence(out, w.self(), func() error { return w.confirm(ctx) })
 	return out, err
 }
 
@@ -246,49 +265,70 @@ func (w *walk) bridged(ctx context.Context, host Host, network string, d *vtep.D
 		step(dropped("forward", d.Reason))
 		return
 	}
-	e := w.Cluster.Tables().EndpointByIP(w.from.Network, d.Way.NextHop)
-	if e == nil {
-		e = holder(w.allowed(w.from.Network, d.Way.NextHop), d.Way.NextHop, d.MAC)
-		if e != nil && outside(w.to) && slices.Contains(w.to.Ips, d.Way.NextHop.String()) {
-			w.to = e
-		}
-	}
-	if e != nil && !e.Host && e.Id != pods.HostID(w.to) {
-		w.gateway = e
-		step(verdict.Unknown(cause.StepByGateway, cause.Args{"gateway": w.title(e)}))
+	nextHop := w.resolveNextHop(d)
+	viaContainer := nextHop != nil && !nextHop.Host && nextHop.Id != pods.HostID(w.to)
+	if viaContainer { // what a container does as a router cannot be predicted
+		w.gateway = nextHop
+		step(verdict.Unknown(cause.StepByGateway, cause.Args{"gateway": w.title(nextHop)}))
 		return
 	}
-	if s := w.hairpin(d, e); s != nil {
+	if s := w.hairpin(d, nextHop); s != nil {
 		step(s)
 		if w.over() {
 			return
 		}
 	}
 	if d.Reason == forward.DestinationLocal {
-		switch {
-		case pods.Is(w.to):
-		case e == nil && isResolver(d.Way.NextHop):
-			step(verdict.Passes("forward", "the bridge of the network takes it", "that is the address of overlayd's DNS server"))
-			w.unchecked = append(w.unchecked, "whether that server answers; `overlayctl doctor` reports an upstream server that does not")
-			return
-		case e.GetHost() && e.Id != w.to.Id, e == nil && d.HostPort != "":
-			why := "%v is the host's address there"
-			if e == nil {
-				why = "the host routes for the network's gateway %v"
-			}
-			step(verdict.Passes("forward", "the bridge of the network hands it to this host", fmt.Sprintf(why, d.Way.NextHop)))
-			if p, err := vtep.ParsePacket(d.Packet); err == nil {
-				w.pass(ctx, host, d.HostPort, p)
-			}
-			return
-		case e == nil || e.Id != w.to.Id || d.Here == "":
-			step(verdict.Drops(cause.StepNoEgress, cause.Args{"gateway": d.Way.NextHop}))
-			return
-		}
-		step(verdict.Passes("forward", "the bridge of the network delivers it on this host", fmt.Sprintf("%v is here", d.Way.NextHop)))
-		w.hand(host, w.to, d.Packet, false)
+		w.bridgedLocally(ctx, host, network, d, nextHop)
 		return
 	}
+	w.bridgedToPeer(network, d)
+}
+
+// resolveNextHop returns the endpoint that has the address of the next hop, or that is allowed to use it. The result may be nil.
+// If the destination is such an allowed address, its endpoint becomes w.to.
+func (w *walk) resolveNextHop(d *vtep.Departure) *statev1.Endpoint {
+	address := d.Way.NextHop
+	if e := w.Cluster.Tables().EndpointByIP(w.from.Network, address); e != nil {
+		return e
+	}
+	e := holder(w.allowed(w.from.Network, address), address, d.MAC)
+	if e != nil && outside(w.to) && slices.Contains(w.to.Ips, address.String()) {
+		w.to = e
+	}
+	return e
+}
+
+// bridgedLocally traces a frame that stays on this host. It goes to the DNS server, to the host as a router, or to the destination.
+// nextHop is nil if the next hop is no endpoint.
+func (w *walk) bridgedLocally(ctx context.Context, host Host, network string, d *vtep.Departure, nextHop *statev1.Endpoint) {
+	step := func(s *overlaydv1.Step) { w.here("network "+network, s) }
+	toHost := func(why string) {
+		step(verdict.Passes("forward", "the bridge of the network hands it to this host", why))
+		if p, err := vtep.ParsePacket(d.Packet); err == nil {
+			w.pass(ctx, host, d.HostPort, p)
+		}
+	}
+	isDestination := nextHop != nil && nextHop.Id == w.to.Id
+	switch {
+	case pods.Is(w.to), isDestination && d.Here != "":
+		step(verdict.Passes("forward", "the bridge of the network delivers it on this host", fmt.Sprintf("%v is here", d.Way.NextHop)))
+		w.hand(host, w.to, d.Packet, false)
+	case nextHop == nil && isResolver(d.Way.NextHop):
+		step(verdict.Passes("forward", "the bridge of the network takes it", "that is the address of overlayd's DNS server"))
+		w.unchecked = append(w.unchecked, "whether that server answers; `overlayctl doctor` reports an upstream server that does not")
+	case nextHop == nil && d.HostPort != "":
+		toHost(fmt.Sprintf("the host routes for the network's gateway %v", d.Way.NextHop))
+	case nextHop.GetHost() && !isDestination:
+		toHost(fmt.Sprintf("%v is the host's address there", d.Way.NextHop))
+	default:
+		step(verdict.Drops(cause.StepNoEgress, cause.Args{"gateway": d.Way.NextHop}))
+	}
+}
+
+// bridgedToPeer traces a frame for another host up to the underlay.
+func (w *walk) bridgedToPeer(network string, d *vtep.Departure) {
+	step := func(s *overlaydv1.Step) { w.here("network "+network, s) }
 	if d.Uplink != "" {
 		step(verdict.Drops(cause.StepFaultyTAP, cause.Args{"fault": d.Uplink}))
 		return

@@ -14,7 +14,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/trace"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/firewall"
@@ -90,13 +90,15 @@ func leave(d *vtep.Departure, p vtep.Packet) []*overlaydv1.Step {
 	if d.Way.Here {
 		return []*overlaydv1.Step{verdict.Passes("route", "the container keeps it", fmt.Sprintf("%v is its own address", p.Dst))}
 	}
+	decision := fmt.Sprintf("sends it from %v by %s", d.Way.Src, d.Way.Device)
 	if d.Way.Device != c.Inside.Interface && d.Way.Device != c.Master {
 		if d.HostDevice == "" && d.Sibling == "" {
 			return []*overlaydv1.Step{strays(d, p.Dst)}
 		}
-		return []*overlaydv1.Step{verdict.Passes("route", fmt.Sprintf("sends it from %v by %s", d.Way.Src, d.Way.Device), "that leads to "+cmp.Or(d.HostDevice, "another network")+" on this host")}
+		reason := "that leads to " + cmp.Or(d.HostDevice, "another network") + " on this host"
+		return []*overlaydv1.Step{verdict.Passes("route", decision, reason)}
 	}
-	sends := verdict.Passes("route", fmt.Sprintf("sends it from %v by %s", d.Way.Src, d.Way.Device), fmt.Sprintf("%v is on the same network", p.Dst))
+	sends := verdict.Passes("route", decision, fmt.Sprintf("%v is on the same network", p.Dst))
 	if d.Way.NextHop != p.Dst {
 		sends.Reason = fmt.Sprintf("the route to %v leads to the gateway %v", p.Dst, d.Way.NextHop)
 	}
