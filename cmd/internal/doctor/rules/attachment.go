@@ -7,7 +7,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 // attachment is a veth pair by which another program has connected a container. Rules for overlayd's own are in the daemon, which
@@ -22,11 +22,17 @@ type attachment struct {
 func attachments(s *facts.Snapshot) (out []attachment) {
 	byInode := s.ByInode()
 	for _, c := range s.Inner {
+		if c.Role != facts.Container || c.Changing {
+			continue
+		}
 		for i := range c.Links {
 			a := attachment{container: c, outside: byInode[c.Links[i].Peer.Namespace], inner: &c.Links[i]}
 			a.outer = a.outside.Link(a.inner.Peer.Index)
-			if c.Role != facts.Container || c.Changing || a.outer == nil || !a.inner.Address().IsValid() ||
-				a.outside.Role == facts.Network || a.outside.Role == facts.Container || strings.HasPrefix(a.outer.Name, "ov") {
+			if a.outer == nil || !a.inner.Address().IsValid() {
+				continue
+			}
+			ofOverlayd := a.outside.Role == facts.Network || strings.HasPrefix(a.outer.Name, "ov")
+			if ofOverlayd || a.outside.Role == facts.Container {
 				continue
 			}
 			a.bridge = a.outside.Link(a.outer.Master)

@@ -20,7 +20,10 @@ func bridgeNetfilter(s *facts.Snapshot, r *report) {
 	}
 	for _, site := range s.Host.Sites() {
 		if site.Occupied && !site.Six() && slices.Contains([]string{"cni0", "cbr0", "kube-bridge"}, site.Device) {
-			load := fix.Fix{Commands: []string{"modprobe br_netfilter", "echo br_netfilter | tee /etc/modules-load.d/overlayd-br_netfilter.conf"}}
+			load := fix.Fix{Commands: []string{
+				"modprobe br_netfilter",
+				"echo br_netfilter | tee /etc/modules-load.d/overlayd-br_netfilter.conf",
+			}}
 			commands := load.And(fix.Sysctl(s.Files, "net.bridge.bridge-nf-call-iptables", 1))
 			r.add(cause.BridgeNetfilter.With(args{"bridge": site.Device, "commands": commands}))
 		}

@@ -37,7 +37,12 @@ func conntrackStale(s *facts.Snapshot, r *report) {
 			continue
 		}
 		found := cause.ConntrackStale.With(args{
-			"client": f.Client, "service": f.Service, "actual": f.Actual, "targets": list(now.Targets), "address": service, "port": f.Service.Port(),
+			"client":  f.Client,
+			"service": f.Service,
+			"actual":  f.Actual,
+			"targets": list(now.Targets),
+			"address": service,
+			"port":    f.Service.Port(),
 		})
 		// Elsewhere, the old destination may still take the datagrams.
 		r.add(found, client.String()).Weight = severity(isVacant(s, f.Actual.Addr()))

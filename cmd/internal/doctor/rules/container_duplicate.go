@@ -32,11 +32,18 @@ func containerDuplicate(s *facts.Snapshot, r *report) {
 		for _, address := range []string{a.inner.Address().Addr().String(), a.inner.MAC} {
 			k := key{a.bridge, address}
 			if first, taken := owners[k]; taken {
-				found := cause.ContainerDuplicate.With(args{"first": first, "container": a, "bridge": a.where(a.bridge), "address": address})
+				found := cause.ContainerDuplicate.With(args{
+					"first":     first,
+					"container": a,
+					"bridge":    a.where(a.bridge),
+					"address":   address,
+				})
 				r.add(found, subjectsOf(first, a)...)
 				break
-			} else if vtep := remote[k]; vtep.IsValid() {
-				r.add(cause.ContainerDuplicateRemote.With(args{"container": a, "network": a.outside.Title(), "vtep": vtep}), subjectsOf(a)...)
+			}
+			if vtep := remote[k]; vtep.IsValid() {
+				found := cause.ContainerDuplicateRemote.With(args{"container": a, "network": a.outside.Title(), "vtep": vtep})
+				r.add(found, subjectsOf(a)...)
 				break
 			}
 			owners[k] = a

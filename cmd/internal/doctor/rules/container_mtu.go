@@ -20,7 +20,8 @@ func containerMTU(s *facts.Snapshot, r *report) {
 	}
 	for _, a := range attachments(s) {
 		for _, narrow := range []*facts.Link{a.outer, tunnelOf[a.bridge]} {
-			if narrow != nil && a.inner.MTU > narrow.MTU+header.VLANLen && (a.bridge == nil || !clamped(a.outside, bridged(a.bridge), narrow.MTU, a.bridge.MTU)) {
+			tooWide := narrow != nil && a.inner.MTU > narrow.MTU+header.VLANLen
+			if tooWide && (a.bridge == nil || !clamped(a.outside, bridged(a.bridge), narrow.MTU, a.bridge.MTU)) {
 				if victims[narrow] == nil {
 					order = append(order, narrow)
 				}

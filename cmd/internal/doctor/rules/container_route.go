@@ -6,7 +6,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 var _ = register(containers, containerRoute)
@@ -26,7 +26,8 @@ func containerRoute(s *facts.Snapshot, r *report) {
 		// The overlap was a risk, and this is what has come of it.
 		overlap := slices.IndexFunc(r.Findings, func(f *overlaydv1.Finding) bool {
 			pair := []string{f.Arguments["bridge"], f.Arguments["device"]}
-			return cause.Of(f).ID == cause.SubnetOverlap && slices.Contains(pair, found.Args["bridge"]) && slices.Contains(pair, found.Args["device"])
+			sameDevices := slices.Contains(pair, found.Args["bridge"]) && slices.Contains(pair, found.Args["device"])
+			return cause.Of(f).ID == cause.SubnetOverlap && sameDevices
 		})
 		f := r.addFor(found, containers)
 		if overlap >= 0 {
@@ -46,5 +47,10 @@ func returnFault(host *facts.Namespace, bridge *facts.Link, to netip.Addr) cause
 	if device == nil || device == bridge {
 		return cause.Cause{}
 	}
-	return cause.ContainerRoute.With(args{"route": describeRoute(host, *best), "prefix": best.Dst, "device": device.Name, "bridge": bridge.Name})
+	return cause.ContainerRoute.With(args{
+		"route":  describeRoute(host, *best),
+		"prefix": best.Dst,
+		"device": device.Name,
+		"bridge": bridge.Name,
+	})
 }

@@ -36,9 +36,9 @@ func crossings(s *facts.Snapshot) (out []crossing) {
 				out = append(out, crossing{site, s.Host.Link(index), facts.Site{Subnet: dst}.Container(), true})
 			}
 		}
-		if up := s.Host.Default(); up != nil && s.Host.Masquerade(site).SNAT != nil && slices.ContainsFunc(s.Host.Routes, func(x facts.Route) bool {
-			return route.IsDefault(x.Dst) && x.Dst.Addr().Is6() == site.Six()
-		}) {
+		isFamilyDefault := func(x facts.Route) bool { return route.IsDefault(x.Dst) && x.Dst.Addr().Is6() == site.Six() }
+		up := s.Host.Default()
+		if up != nil && s.Host.Masquerade(site).SNAT != nil && slices.ContainsFunc(s.Host.Routes, isFamilyDefault) {
 			out = append(out, crossing{site, s.Host.Link(up.Link), site.Egress("").Dst, false})
 		}
 	}
@@ -47,5 +47,9 @@ func crossings(s *facts.Snapshot) (out []crossing) {
 
 // pool returns the range that a cluster's subnets are taken to share. docker0 on a Kubernetes node is in another one.
 func pool(subnet netip.Prefix) netip.Prefix {
-	return netip.PrefixFrom(subnet.Addr(), map[bool]int{true: 14, false: 48}[subnet.Addr().Is4()]).Masked()
+	bits := 48
+	if subnet.Addr().Is4() {
+		bits = 14
+	}
+	return netip.PrefixFrom(subnet.Addr(), bits).Masked()
 }

@@ -11,23 +11,38 @@ var _ = onLosses(reason("FULL_RING", "DEV_READY"), deviceErrors)
 
 // deviceErrors reports the errors that a driver counts.
 func deviceErrors(c *scene) {
+	// overlayd counts the drops of its devices, and has tests for the uplinks that are down.
+	if c.in.Role == facts.Network {
+		return
+	}
 	for i := range c.in.Links {
 		l := &c.in.Links[i]
-		// overlayd counts the drops of its devices, and has tests for the uplinks that are down.
-		if c.in.Role == facts.Network || l.Kind == "veth" || l.Kind == "bridge" || l.VXLAN != nil && l.VXLAN.Own || !l.Up || l.Kind == "tuntap" && c.host && c.Daemon != nil {
+		virtual := l.Kind == "veth" || l.Kind == "bridge"
+		ownVXLAN := l.VXLAN != nil && l.VXLAN.Own
+		ownTAP := l.Kind == "tuntap" && c.host && c.Daemon != nil
+		if l.Up && !virtual && !ownVXLAN && !ownTAP {
+			c.reportDeviceErrors(l)
+		}
+	}
+}
+
+// reportDeviceErrors reports the first error counter of a device that has risen enough.
+func (c *scene) reportDeviceErrors(l *facts.Link) {
+	kinds, limit := errorCounters(l)
+	for _, k := range kinds {
+		i := slices.IndexFunc(c.Rises, func(r facts.Rise) bool { return r.Device == l.Index && r.Name == facts.DeviceCounter+k.counter })
+		if i < 0 {
 			continue
 		}
-		kinds, limit := errorCounters(l)
-		for _, k := range kinds {
-			i := slices.IndexFunc(c.Rises, func(r facts.Rise) bool { return r.Device == l.Index && r.Name == facts.DeviceCounter+k.counter })
-			if i < 0 {
-				continue
-			}
-			if weight := c.weighRise(c.Rises[i], limit, false); weight != "" && !(l.VXLAN != nil && c.r.explained("device_errors", "peer", "tunnel_address")) {
-				c.add(weight, k.id.With(args{"device": l.Name, "amount": c.amount(c.Rises[i], "packet"), "counter": k.counter}), nil)
-				break
-			}
+		weight := c.weighRise(c.Rises[i], limit, false)
+		if weight == "" {
+			continue
 		}
+		if l.VXLAN != nil && c.r.explained("device_errors", "peer", "tunnel_address") {
+			continue
+		}
+		c.add(weight, k.id.With(args{"device": l.Name, "amount": c.amount(c.Rises[i], "packet"), "counter": k.counter}), nil)
+		return
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/kerneldrops"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/firewall"
 	"github.com/overlayd/overlayd/internal/fix"
 	"github.com/overlayd/overlayd/internal/hostfacts"
@@ -40,12 +40,15 @@ func firewallDrop(c *scene) {
 		return
 	}
 	scanners := c.scanners()
-	for v, b := range batches(c, 2, func(d *facts.KernelDrop) verdict {
-		if scanners[d.Source] && !isReply(d) && !c.own(d) && !c.tunnelled(d) || !c.wanted(d) || d.TCPFlags&(kerneldrops.FlagFIN|kerneldrops.FlagRST) != 0 && d.Conn == kerneldrops.ConnNone {
+	judgeWanted := func(d *facts.KernelDrop) verdict {
+		isScan := scanners[d.Source] && !isReply(d) && !c.own(d) && !c.tunnelled(d)
+		lateClose := d.TCPFlags&(kerneldrops.FlagFIN|kerneldrops.FlagRST) != 0 && d.Conn == kerneldrops.ConnNone
+		if isScan || !c.wanted(d) || lateClose {
 			return verdict{}
 		}
 		return c.judge(d)
-	}) {
+	}
+	for v, b := range batches(c, 2, judgeWanted) {
 		// Under load, conntrack rejects some late segments. The sender repeats a segment that matters.
 		repeated := slices.ContainsFunc(b, func(d *facts.KernelDrop) bool { return d.Count >= 3 && d.Last.Sub(d.First) >= time.Second/2 })
 		if v.invalid && !repeated && !c.stalls(b) {
@@ -114,7 +117,12 @@ func (c *scene) bypassesPolicy(b batch) bool {
 // noRule reports drops by a netfilter hook that is no rule of the snapshot.
 func (c *scene) noRule(b batch) {
 	causes := []string{hostfacts.ConntrackDropped, hostfacts.ConntrackFull, hostfacts.ConntrackCollided}
-	if (b.count() < 3 || b.span() < time.Second/2) && !c.stalls(b) || b.last().Before(c.Evidence.Began) || c.host && c.r.explained("firewall_drop", causes...) {
+	brief := b.count() < 3 || b.span() < time.Second/2
+	over := b.last().Before(c.Evidence.Began)
+	if brief && !c.stalls(b) || over {
+		return
+	}
+	if c.host && c.r.explained("firewall_drop", causes...) {
 		return
 	}
 	id, a := cause.FirewallDropHook, args{"function": b[0].Function}
@@ -147,7 +155,7 @@ func (c *scene) scanners() map[netip.Addr]bool {
 	const manyPorts = 8
 	ports, out := map[netip.Addr]map[uint16]bool{}, map[netip.Addr]bool{}
 	for _, d := range c.drops {
-		if !isReply(d) && d.Conn != kerneldrops.ConnEstablished && d.SourcePort >= 1024 && (d.Protocol != unix.IPPROTO_TCP || d.TCPFlags&kerneldrops.FlagSYN != 0) {
+		if mayOpenFlow(d) && d.Conn != kerneldrops.ConnEstablished && d.SourcePort >= 1024 {
 			if ports[d.Source] == nil {
 				ports[d.Source] = map[uint16]bool{}
 			}
@@ -163,7 +171,7 @@ func (c *scene) wanted(d *facts.KernelDrop) bool {
 	switch {
 	case !d.Source.IsValid():
 		return false
-	case d.Protocol == unix.IPPROTO_ICMP && d.ICMPType != 0 && d.ICMPType != 8, d.Protocol == unix.IPPROTO_ICMPV6 && d.ICMPType != 128 && d.ICMPType != 129:
+	case isControlMessage(d):
 		return tooBigMessage(d) // of the other messages, none is essential
 	case !c.host, d.Ingress <= loopback, d.Conn == kerneldrops.ConnEstablished, d.Conn == kerneldrops.ConnReply:
 		return true
@@ -182,7 +190,8 @@ func (c *scene) wanted(d *facts.KernelDrop) bool {
 
 // betweenNodes reports whether a packet is Swarm, BGP or Kubernetes between the hosts of an overlay, or another kind of tunnel.
 func (c *scene) betweenNodes(d *facts.KernelDrop) bool {
-	cluster := slices.Contains([]uint16{179, 2377, 6443, 7946, 10250}, d.Port) || d.Protocol == unix.IPPROTO_ESP || d.Protocol == unix.IPPROTO_IPIP
+	clusterPort := slices.Contains([]uint16{179, 2377, 6443, 7946, 10250}, d.Port)
+	cluster := clusterPort || d.Protocol == unix.IPPROTO_ESP || d.Protocol == unix.IPPROTO_IPIP
 	isNode := func(a netip.Addr) bool {
 		isGateway := func(r facts.Route) bool { return r.Gateway == a && !route.IsDefault(r.Dst) }
 		inSwarm := c.Claims != nil && slices.ContainsFunc(c.Claims.Nodes, func(n facts.SwarmNode) bool { return n.Address == a })
@@ -193,10 +202,6 @@ func (c *scene) betweenNodes(d *facts.KernelDrop) bool {
 
 // loopback is the index of lo in every namespace.
 const loopback = 1
-
-func tooBigMessage(d *facts.KernelDrop) bool {
-	return d.Protocol == unix.IPPROTO_ICMP && d.ICMPType == 3 && d.ICMPCode == 4 || d.Protocol == unix.IPPROTO_ICMPV6 && d.ICMPType == 2
-}
 
 // judge finds the rule that drops a packet. It returns the zero verdict if that is one of overlayd's, which counts its drops itself.
 func (c *scene) judge(d *facts.KernelDrop) verdict {
@@ -209,7 +214,8 @@ func (c *scene) judge(d *facts.KernelDrop) verdict {
 		kerneldrops.ConnRelated: firewall.Related, kerneldrops.ConnUntracked: firewall.Untracked, kerneldrops.ConnNone: firewall.Invalid,
 	}[d.Conn]
 	ours, theirs := own.Through(p, hooks...), foreign.Through(p, hooks...)
-	if ours.Dropped || ours.Unsure && !theirs.Dropped && !theirs.Rule.Random && !theirs.Rule.Sized {
+	foreignSuspect := theirs.Dropped || theirs.Rule.Random || theirs.Rule.Sized
+	if ours.Dropped || ours.Unsure && !foreignSuspect {
 		return verdict{}
 	}
 	if !theirs.Dropped && !theirs.Unsure {
@@ -231,8 +237,18 @@ func (c *scene) judge(d *facts.KernelDrop) verdict {
 func (c *scene) packet(d *facts.KernelDrop) (firewall.Packet, []firewall.Hook) {
 	const dnat = 1 << 5 // IPS_DST_NAT
 	p := firewall.Packet{
-		In: c.device(d.Ingress), Out: c.device(d.Route), Src: d.Source, Dst: d.Destination, Protocol: d.Protocol, SrcPort: d.SourcePort, DstPort: d.Port,
-		Reply: isReply(d), DNAT: d.ConnStatus&dnat != 0, Mark: d.Mark, FromLocal: c.in.Owner(d.Source) != nil, ToLocal: c.in.Owner(d.Destination) != nil,
+		In:        c.device(d.Ingress),
+		Out:       c.device(d.Route),
+		Src:       d.Source,
+		Dst:       d.Destination,
+		Protocol:  d.Protocol,
+		SrcPort:   d.SourcePort,
+		DstPort:   d.Port,
+		Reply:     isReply(d),
+		DNAT:      d.ConnStatus&dnat != 0,
+		Mark:      d.Mark,
+		FromLocal: c.in.Owner(d.Source) != nil,
+		ToLocal:   c.in.Owner(d.Destination) != nil,
 	}
 	if d.Protocol == unix.IPPROTO_ICMP || d.Protocol == unix.IPPROTO_ICMPV6 {
 		p.Protocol, p.SrcPort, p.Payload = unix.IPPROTO_ICMP, 0, string([]byte{d.ICMPType, d.ICMPCode})
@@ -257,11 +273,22 @@ func (c *scene) packet(d *facts.KernelDrop) (firewall.Packet, []firewall.Hook) {
 
 // allow returns the commands that let a flow pass a rule, or "" if there are no safe ones.
 func (c *scene) allow(rule firewall.Rule, d *facts.KernelDrop) string {
-	if !c.host || d.Port == 0 || d.Protocol == unix.IPPROTO_SCTP || rule.Random || rule.Sized || rule.Base.Hook > firewall.Output || rule.Base.Hook == firewall.Prerouting {
+	hasPort := d.Port != 0 && d.Protocol != unix.IPPROTO_SCTP
+	dropsOnlySome := rule.Random || rule.Sized
+	if !c.host || !hasPort || dropsOnlySome {
+		return ""
+	}
+	if rule.Base.Hook > firewall.Output || rule.Base.Hook == firewall.Prerouting { // only input, forward and output get a fix
 		return ""
 	}
 	only := func(a netip.Addr) []netip.Prefix { return fix.Hosts([]netip.Addr{a}) }
-	accept := fix.Rule{Src: only(d.Source), Dst: only(d.Destination), Protocol: strings.ToLower(protocolName(d)), Port: d.Port, Via: c.device(d.Ingress)}
+	accept := fix.Rule{
+		Src:      only(d.Source),
+		Dst:      only(d.Destination),
+		Protocol: strings.ToLower(protocolName(d)),
+		Port:     d.Port,
+		Via:      c.device(d.Ingress),
+	}
 	if d.Conn == kerneldrops.ConnReply {
 		accept = fix.Rule{Dst: only(d.Destination), State: fix.Replies, Via: accept.Via}
 	} else if isReply(d) {

@@ -6,7 +6,8 @@ import (
 )
 
 var _ = onLosses(func(d *facts.KernelDrop) bool {
-	return reason("FRAG_REASM_TIMEOUT", "FRAG_TOO_FAR")(d) || unspecifiedIn(d, "_expire", "inet_frag_", "ip_defrag", "frag_queue", "frag_rcv", "frag6_gather")
+	return reason("FRAG_REASM_TIMEOUT", "FRAG_TOO_FAR")(d) ||
+		unspecifiedIn(d, "_expire", "inet_frag_", "ip_defrag", "frag_queue", "frag_rcv", "frag6_gather")
 }, fragments)
 
 // fragments reports packets that the kernel could not reassemble. It gives up 30 s after the first fragment.

@@ -15,7 +15,8 @@ func usesDockersOverlay(s *facts.Snapshot) bool {
 // unusedIngress reports whether n is a Swarm's ingress network, and no task is known to need it. Docker also attaches the tasks whose
 // ports overlayd's routing mesh serves.
 func unusedIngress(s *facts.Snapshot, n *facts.Namespace) bool {
-	ownMesh := s.Daemon != nil && slices.ContainsFunc(s.Daemon.Networks, func(n facts.DaemonNetwork) bool { return n.Name == "swarm-ingress" })
+	isOwnIngress := func(n facts.DaemonNetwork) bool { return n.Name == "swarm-ingress" }
+	ownMesh := s.Daemon != nil && slices.ContainsFunc(s.Daemon.Networks, isOwnIngress)
 	isIngress := false
 	for _, i := range n.Attached(s.ByInode()) {
 		switch {

@@ -60,7 +60,9 @@ func (l *local) filter(e ends, port service) (both [2]firewall.Result) {
 	}
 	protocol := map[string]byte{"tcp": unix.IPPROTO_TCP, "udp": unix.IPPROTO_UDP}[port.Protocol]
 	hooks := [2][]firewall.Hook{{firewall.Prerouting, firewall.Input}, {firewall.Output, firewall.Postrouting}}
-	for i, p := range []firewall.Packet{{In: e.Device, Src: e.Remote, Dst: e.Local, ToLocal: true}, {Out: e.Device, Src: e.Local, Dst: e.Remote, FromLocal: true}} {
+	incoming := firewall.Packet{In: e.Device, Src: e.Remote, Dst: e.Local, ToLocal: true}
+	outgoing := firewall.Packet{Out: e.Device, Src: e.Local, Dst: e.Remote, FromLocal: true}
+	for i, p := range []firewall.Packet{incoming, outgoing} {
 		p.Protocol, p.SrcPort, p.DstPort = protocol, underlay.FirstPort, port.Number
 		both[i] = l.rules.Through(p, hooks[i]...)
 		p.State = firewall.Untracked
@@ -86,51 +88,88 @@ func (l *local) closed(id cause.ID, e ends, ports ...service) cause.Cause {
 	return cause.Cause{}
 }
 
-// open returns the fix that accepts the ports for each peer whose packets are blocked. kind names the function blocked.
+// open returns the fix that accepts the ports for each peer whose packets are blocked, and for no other address. Every link asks for
+// the same fix, so it is cached. kind stands for the function blocked in the key of the cache.
 func (l *local) open(kind string, blocked func(firewall.Result) bool, ports ...service) fix.Fix {
 	key := fmt.Sprint(kind, ports)
-	if f, known := l.fixes[key]; known { // every link asks
+	if f, known := l.fixes[key]; known {
 		return f
 	}
-	type opening struct {
-		port     service
-		outgoing bool
-		device   string
-	}
-	var blockers []firewall.Rule
-	openings, peers := map[firewall.Rule][]opening{}, map[firewall.Rule]map[opening][]netip.Addr{}
+	var all blockers
 	for _, port := range ports {
 		for _, p := range l.peers {
-			for i, r := range l.filter(p.ends, port) {
-				if !blocked(r) || !p.Node && !port.Untracked {
-					continue
-				}
-				at, o := firewall.Rule{Base: r.Rule.Base, Chain: r.Rule.Chain, Number: r.Rule.Number}, opening{port, i == 1, p.Device}
-				if peers[at] == nil {
-					blockers, peers[at] = append(blockers, at), map[opening][]netip.Addr{}
-				}
-				if peers[at][o] == nil {
-					openings[at] = append(openings[at], o)
-				}
-				peers[at][o] = append(peers[at][o], p.Remote)
+			if p.Node || port.Untracked { // a VTEP that is no node needs only the VXLAN port
+				all.collect(p.ends, port, l.filter(p.ends, port), blocked)
 			}
 		}
 	}
-	slices.SortStableFunc(blockers, func(a, b firewall.Rule) int { return b.Number - a.Number }) // an insertion renumbers the rules behind it
+	// An insertion renumbers the rules behind it, so the fix begins with the last rule.
+	slices.SortStableFunc(all, func(a, b *blocker) int { return b.rule.Number - a.rule.Number })
 	var f fix.Fix
-	for _, at := range blockers {
-		var rules []fix.Rule
-		for _, o := range openings[at] {
-			r := fix.Rule{Src: fix.Hosts(peers[at][o]), Protocol: o.port.Protocol, Port: o.port.Number, Via: o.device}
-			if o.outgoing {
-				r.Src, r.Dst = nil, r.Src
-			}
-			rules = append(rules, r)
-		}
-		f = f.And(fix.At(at).Allow(l.Files, rules...))
+	for _, b := range all {
+		f = f.And(fix.At(b.rule).Allow(l.Files, b.acceptRules()...))
 	}
 	l.fixes[key] = f
 	return f
+}
+
+// opening is a port that must be accepted in one direction on one device.
+type opening struct {
+	port     service
+	outgoing bool
+	device   string
+}
+
+// blocker is a firewall rule with the traffic that it blocks.
+type blocker struct {
+	rule     firewall.Rule // only its position is set
+	openings []opening     // the keys of peers, in the order of their first appearance
+	peers    map[opening][]netip.Addr
+}
+
+// blockers has one entry for each rule.
+type blockers []*blocker
+
+// collect records each direction in which a port is blocked on a path. results is from local.filter.
+func (all *blockers) collect(e ends, port service, results [2]firewall.Result, blocked func(firewall.Result) bool) {
+	for direction, r := range results {
+		if !blocked(r) {
+			continue
+		}
+		b := all.entryFor(r.Rule)
+		o := opening{port: port, outgoing: direction == 1, device: e.Device}
+		if b.peers[o] == nil {
+			b.openings = append(b.openings, o)
+		}
+		b.peers[o] = append(b.peers[o], e.Remote)
+	}
+}
+
+// entryFor returns the entry of a rule, and adds it if there is none.
+func (all *blockers) entryFor(r firewall.Rule) *blocker {
+	position := firewall.Rule{Base: r.Base, Chain: r.Chain, Number: r.Number}
+	for _, b := range *all {
+		if b.rule == position {
+			return b
+		}
+	}
+	b := &blocker{rule: position, peers: map[opening][]netip.Addr{}}
+	*all = append(*all, b)
+	return b
+}
+
+// acceptRules returns one rule for each opening, limited to the addresses of its peers.
+func (b *blocker) acceptRules() (rules []fix.Rule) {
+	for _, o := range b.openings {
+		r := fix.Rule{Protocol: o.port.Protocol, Port: o.port.Number, Via: o.device}
+		if o.outgoing {
+			r.Dst = fix.Hosts(b.peers[o])
+		} else {
+			r.Src = fix.Hosts(b.peers[o])
+		}
+		rules = append(rules, r)
+	}
+	return rules
 }
 
 func byChance(r firewall.Result) bool { return r.Unsure && r.Rule.Random }
@@ -161,7 +200,9 @@ func (l *local) sized(e ends, port uint16) cause.Cause {
 
 // reversePath returns the fix for strict rp_filter, if only one device besides that of the route has it. Otherwise it returns "".
 func (l *local) reversePath(e ends) string {
-	strict := slices.DeleteFunc(slices.Clone(l.Host.Links), func(d facts.Link) bool { return !d.StrictRPF || d.Name == e.Device || ownDevice.MatchString(d.Name) })
+	strict := slices.DeleteFunc(slices.Clone(l.Host.Links), func(d facts.Link) bool {
+		return !d.StrictRPF || d.Name == e.Device || ownDevice.MatchString(d.Name)
+	})
 	if len(strict) != 1 {
 		return ""
 	}
@@ -209,6 +250,7 @@ func (l *local) route(e ends, addresses []netip.Addr) cause.Cause {
 	if home != nil {
 		subnet = home.Addresses[slices.IndexFunc(home.Addresses, func(p netip.Prefix) bool { return p.Addr() == e.Local })]
 	}
+	outsideSubnet := subnet.IsValid() && !subnet.IsSingleIP() && !subnet.Contains(e.Remote)
 	switch hop := l.Host.Neighbor(r.Route.Index, r.Hop); {
 	case device == nil:
 	case !device.Up:
@@ -220,7 +262,7 @@ func (l *local) route(e ends, addresses []netip.Addr) cause.Cause {
 	case subnet.Contains(e.Remote) && home != device && home.Name != "lo" && home.Kind != "dummy":
 		return cause.UnderlayDiverted.With(args{"device": device.Name, "address": subnet, "home": home.Name})
 	case hop == nil:
-	case hop.Unresolved() && r.Hop == e.Remote && subnet.IsValid() && !subnet.IsSingleIP() && !subnet.Contains(e.Remote):
+	case hop.Unresolved() && r.Hop == e.Remote && outsideSubnet:
 		return cause.UnderlayWideMask.With(args{"device": device.Name, "route": l.connected(device, e.Remote), "address": subnet})
 	case r.HopSilent:
 		return cause.UnderlayStaticNeighbor.With(args{"hop": r.Hop, "mac": hop.MAC, "device": device.Name})

@@ -58,7 +58,10 @@ func meshFilter(s *facts.Snapshot, r *report) {
 // differingDrop returns a rule of the operator that drops one of two packets more surely than the other, or nil.
 func differingDrop(rules *firewall.Ruleset, dockers, ours firewall.Packet) *firewall.Rule {
 	for _, c := range rules.Chains {
-		if c.Hook != firewall.Forward || !c.Sees(dockers.Dst) || strings.HasPrefix(c.Table.Name, "overlayd") || c.Table.Name == "docker-bridges" {
+		if c.Hook != firewall.Forward || !c.Sees(dockers.Dst) {
+			continue
+		}
+		if strings.HasPrefix(c.Table.Name, "overlayd") || c.Table.Name == "docker-bridges" { // these are not the operator's
 			continue
 		}
 		before, after := c.Drops(dockers), c.Drops(ours)

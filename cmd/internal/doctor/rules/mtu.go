@@ -82,13 +82,15 @@ func tooWide(snapshot *facts.Snapshot, r *report) {
 	s.tunnels()
 	s.overlays(r)
 	s.bridges()
-	if size := s.protected(); size > 0 && !slices.ContainsFunc(slices.Collect(maps.Values(s.found)), func(o *oversize) bool { return o.swarm }) {
+	inSwarm := func(o *oversize) bool { return o.swarm }
+	if size := s.protected(); size > 0 && !slices.ContainsFunc(slices.Collect(maps.Values(s.found)), inSwarm) {
 		r.note("`overlayctl docker protect` keeps Docker's networks within the path MTU of %d bytes.", size)
 	}
 	if s.named != nil {
 		s.under(limit{s.named.Route.Device, s.named.Carries.Size}, nil)
 	}
-	for _, l := range slices.SortedFunc(maps.Keys(s.found), func(a, b limit) int { return cmp.Or(a.size-b.size, cmp.Compare(a.device, b.device)) }) {
+	bySize := func(a, b limit) int { return cmp.Or(a.size-b.size, cmp.Compare(a.device, b.device)) }
+	for _, l := range slices.SortedFunc(maps.Keys(s.found), bySize) {
 		s.report(r, l, s.found[l])
 	}
 }
@@ -164,9 +166,17 @@ func routeMTU(s *facts.Snapshot, to netip.Addr, r *facts.Remote, size int) fix.F
 	return fix.Link{Name: r.Route.Device, Index: r.Route.Index}.RouteMTU(s.Files, to, gateway, size)
 }
 
+// tcpHeaders returns the bytes by which a packet exceeds its MSS.
+func tcpHeaders(six bool) int {
+	if six {
+		return tcpIPv6
+	}
+	return tcpIPv4
+}
+
 // clamp lowers the MSS of connections that are forwarded from (-i) or to (-o) a device, so that their packets have at most size bytes.
 func clamp(direction, device string, six bool, size int) fix.Extra {
-	mss := size - map[bool]int{false: tcpIPv4, true: tcpIPv6}[six]
+	mss := size - tcpHeaders(six)
 	return fix.Extra{Six: six, Table: "mangle", Chain: "FORWARD", Args: []string{
 		direction, device, "-p", "tcp", "--tcp-flags", "SYN,RST", "SYN", "-j", "TCPMSS", "--set-mss", fmt.Sprint(mss),
 	}}
@@ -178,7 +188,7 @@ func clamped(n *facts.Namespace, p firewall.Packet, size, route int) bool {
 		return false
 	}
 	mss := n.Firewall.Through(p, firewall.Forward, firewall.Postrouting).MSS
-	return mss == firewall.MSSOfRoute && route <= size || mss > 0 && mss+map[bool]int{false: tcpIPv4, true: tcpIPv6}[p.Dst.Is6()] <= size
+	return mss == firewall.MSSOfRoute && route <= size || mss > 0 && mss+tcpHeaders(p.Dst.Is6()) <= size
 }
 
 // bridged returns a SYN between two ports of a bridge.
@@ -196,7 +206,8 @@ func (s *sizes) bridges() {
 		in, out := clamp("-i", b.Device, b.Six(), size), clamp("-o", b.Device, b.Six(), size)
 		lasting := setting(b.Device, size, keep(s.Snapshot, in).And(keep(s.Snapshot, out)))
 		if pattern := strings.Replace(b.Device, "cali+", "cali*", 1); s.Daemon != nil && s.uplink.size <= size {
-			lasting = advice("start overlayd with `--clamp-mss %s`, or set clamp_mss: [%s] in its configuration", printable.Shell(pattern), pattern)
+			lasting = advice("start overlayd with `--clamp-mss %s`, or set clamp_mss: [%s] in its configuration",
+				printable.Shell(pattern), pattern)
 		}
 		o.add(cause.TooWideBridge, fmt.Sprintf("%s (MTU %d)", b.Device, b.MTU), lasting, in.Command(), out.Command())
 	}
@@ -240,9 +251,11 @@ func (s *sizes) tunnels() {
 			if clamped(&s.Host, bridged(bridge), inner, l.MTU) {
 				continue
 			}
-			commands, lasting = s.bridgeCommands(&s.Host, bridge, inner), advice("run the commands at each boot and after each firewall reload")
+			commands = s.bridgeCommands(&s.Host, bridge, inner)
+			lasting = advice("run the commands at each boot and after each firewall reload")
 		}
-		o.add(cause.TooWide, fmt.Sprintf("%s (MTU %d plus %d of headers)", l.Name, l.MTU, l.Overhead()), setting(l.Name, inner, lasting), commands...)
+		what := fmt.Sprintf("%s (MTU %d plus %d of headers)", l.Name, l.MTU, l.Overhead())
+		o.add(cause.TooWide, what, setting(l.Name, inner, lasting), commands...)
 	}
 }
 
@@ -251,7 +264,9 @@ func (s *sizes) bridgeCommands(n *facts.Namespace, bridge *facts.Link, size int)
 	if s.BridgeNetfilter == "" {
 		out = append(out, "modprobe br_netfilter")
 	}
-	return append(out, inside(n)+"ip link set "+printable.Shell(bridge.Name)+" type bridge nf_call_iptables 1", inside(n)+clamp("-i", bridge.Name, false, size).Command())
+	return append(out,
+		inside(n)+"ip link set "+printable.Shell(bridge.Name)+" type bridge nf_call_iptables 1",
+		inside(n)+clamp("-i", bridge.Name, false, size).Command())
 }
 
 // overlays checks the VXLAN devices of a Swarm. Each is a port of a bridge in a namespace of its own.
@@ -264,12 +279,14 @@ func (s *sizes) overlays(r *report) {
 			switch {
 			case !l.VXLAN.Swarm, bridge == nil, size == 0, l.MTU <= inner:
 			case n.Firewall == nil:
-				r.note("Left out: the Swarm's overlay with VNI %d, whose MTU of %d is too large. Its namespace is not visible from here.", l.VXLAN.VNI, l.MTU)
+				r.note("Left out: the Swarm's overlay with VNI %d, whose MTU of %d is too large. Its namespace is not visible from here.",
+					l.VXLAN.VNI, l.MTU)
 			case !clamped(n, bridged(bridge), inner, l.MTU) && !limited(n.Attached(byInode), inner):
 				o.swarm = true
 				o.unusedIngress = o.unusedIngress || unusedIngress(s.Snapshot, n)
 				o.add(cause.TooWide, fmt.Sprintf("the Swarm's overlay %s (MTU %d plus %d of headers)", n.Name, l.MTU, l.Overhead()),
-					advice("recreate the overlay networks with --opt com.docker.network.driver.mtu=%d", size), s.bridgeCommands(n, bridge, inner)...)
+					advice("recreate the overlay networks with --opt com.docker.network.driver.mtu=%d", size),
+					s.bridgeCommands(n, bridge, inner)...)
 			}
 		}
 	}
@@ -298,7 +315,8 @@ func (s *sizes) dataPath() limit {
 
 // limited reports whether the routes of the containers keep their packets within a size.
 func limited(all []facts.Interface, size int) bool {
-	return len(all) > 0 && !slices.ContainsFunc(all, func(i facts.Interface) bool { return cmp.Or(i.Sends(), i.MTU) > size && !i.Container.Changing })
+	exceeds := func(i facts.Interface) bool { return cmp.Or(i.Sends(), i.MTU) > size && !i.Container.Changing }
+	return len(all) > 0 && !slices.ContainsFunc(all, exceeds)
 }
 
 // protected returns the path MTU of `overlayctl docker protect`, or 0.

@@ -8,7 +8,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/merge"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 var _ = register(host, namedHosts)
@@ -25,7 +25,8 @@ func namedHosts(s *facts.Snapshot, r *report) {
 		case !p.Answers:
 			r.add(cause.PeerNamedSilent.With(args{"host": p.Name}), p.Address.String())
 		default:
-			r.note("The path to %s carries %d bytes, and %s sends %d (measured with %s).", p.Name, p.Carries.Size, p.Route.Device, p.Route.MTU, p.Carries.Method)
+			r.note("The path to %s carries %d bytes, and %s sends %d (measured with %s).",
+				p.Name, p.Carries.Size, p.Route.Device, p.Route.MTU, p.Carries.Method)
 		}
 	}
 }

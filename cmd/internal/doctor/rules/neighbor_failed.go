@@ -8,11 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
-	"github.com/overlayd/overlayd/cmd/internal/doctor/kerneldrops"
+	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/hostfacts"
 )
 
@@ -21,65 +19,100 @@ var _ = onLosses(reason("NEIGH_FAILED", "NEIGH_QUEUEFULL", "NEIGH_DEAD"), neighb
 // neighborFailed reports next hops that do not answer ARP or ND. Scans ask for many addresses that do not exist, and a container
 // that has stopped is still sent the rest of its connections.
 func neighborFailed(c *scene) {
-	// An entry stays failed after a repair, until the next packet.
-	const manyHops, trustedFor = 4, 10 * time.Second
-	type hop struct {
-		device  int
-		address netip.Addr
-		gateway bool
-	}
-	hops := maps.Collect(batches(c, 2, func(d *facts.KernelDrop) hop {
-		if d.Way == nil || d.Way.Error != "" || c.peerOf(d).IsValid() || c.host && (c.Remotes[d.Destination] != nil || c.probed(d.Destination)) { // the probes judge these
-			return hop{}
-		}
-		// overlayd keeps trying the former addresses of nodes for a while. It also looks for a clone at this host's former address.
-		if c.ownPort(d.Port) && !d.Way.Gateway.IsValid() {
-			return hop{}
-		}
-		h := hop{d.Way.Device, cmp.Or(d.Way.Gateway, d.Destination), d.Way.Gateway.IsValid()}
-		opens := !isReply(d) && (d.Protocol != unix.IPPROTO_TCP || d.TCPFlags&kerneldrops.FlagSYN != 0) && (d.Port != 0 || d.ICMPType == 8 || d.ICMPType == 128)
-		if e := c.in.Neighbor(h.device, h.address); e == nil || !e.Unresolved() || !h.gateway && !opens {
-			return hop{}
-		}
-		return h
-	}))
-	for _, h := range slices.SortedFunc(maps.Keys(hops), func(a, b hop) int { return cmp.Or(a.address.Compare(b.address), a.device-b.device) }) {
+	const (
+		manyHops   = 4
+		trustedFor = 10 * time.Second // an entry stays failed after a repair, until the next packet
+	)
+	hops := maps.Collect(batches(c, 2, c.unresolvedHop))
+	byAddress := func(a, b nextHop) int { return cmp.Or(a.address.Compare(b.address), a.device-b.device) }
+	for _, h := range slices.SortedFunc(maps.Keys(hops), byAddress) {
 		b := hops[h]
-		if c.age(b) > trustedFor || !h.gateway && len(hops) > manyHops || c.known("neighbor_failed", b) ||
-			c.r.explained("neighbor_failed", "tunnel_neighbor", "tunnel_fdb", "tunnel_down", "tunnel_silent", "tunnel_remote", "vxlan_port", hostfacts.NeighborsDropped) {
+		isScan := !h.gateway && len(hops) > manyHops
+		if c.age(b) > trustedFor || isScan {
 			continue
 		}
-		byDefault := c.host && c.Matches[b[0].Destination].Dst.Bits() == 0
-		if byDefault && c.follows("neighbor_failed", b, "default_route") {
-			continue
+		explained := c.attributeNeighborDrops(b)
+		if !explained {
+			c.reportHop(h, b)
 		}
-		found := cause.NeighborFailed.With(args{
-			"hop": c.address(h.address), "six": h.address.Is6(), "device": c.device(h.device), "destination": b[0].Destination,
-		})
-		if c.host {
-			found = found.With(args{"route": c.hostRoute(b[0].Destination)})
-		}
-		uplink, address := c.hostSubnetWith(h.address)
-		overlay := c.overlayOf(h.device)
-		switch {
-		case h.gateway:
-			found.ID = cause.NeighborFailedGateway
-		case uplink != "" && (c.in.Managed || overlay != nil):
-			if c.follows("neighbor_failed", b, "subnet_overlap") {
-				continue
-			}
-			found = found.With(args{"uplink": uplink, "address": address})
-			found.ID = cause.SubnetOverlapHidden
-		case overlay != nil && c.containers[h.address] == nil && overlay.Neighbor(overlay.SwarmTunnel().Index, h.address) == nil:
-			if c.follows("neighbor_failed", b, "swarm_address") {
-				continue
-			}
-			found = found.With(tunnel{overlay.SwarmTunnel(), overlay}.owner()).With(args{"tunnel": overlay.Title()})
-			found.ID = cause.NeighborFailedOverlay
-		}
-		// The kernel drops the waiting packets only every 3 s, when it gives up.
-		c.add(severity(c.age(b) <= freshFor), found, b)
 	}
+}
+
+// nextHop is a neighbour to which packets are routed.
+type nextHop struct {
+	device  int
+	address netip.Addr
+	gateway bool // false = it is the destination itself
+}
+
+// unresolvedHop returns the next hop of a dropped packet. It returns the zero value if the hop is resolved by now, or if the drop
+// shows no fault.
+func (c *scene) unresolvedHop(d *facts.KernelDrop) nextHop {
+	if d.Way == nil || d.Way.Error != "" {
+		return nextHop{}
+	}
+	judgedByProbes := c.peerOf(d).IsValid() || c.host && (c.Remotes[d.Destination] != nil || c.probed(d.Destination))
+	if judgedByProbes {
+		return nextHop{}
+	}
+	h := nextHop{device: d.Way.Device, address: cmp.Or(d.Way.Gateway, d.Destination), gateway: d.Way.Gateway.IsValid()}
+	if e := c.in.Neighbor(h.device, h.address); e == nil || !e.Unresolved() {
+		return nextHop{}
+	}
+	if h.gateway {
+		return h
+	}
+	// overlayd keeps trying the former addresses of nodes for a while. It also looks for a clone at this host's former address.
+	if c.ownPort(d.Port) {
+		return nextHop{}
+	}
+	// Only a new connection or a ping shows that the destination should exist.
+	isPing := d.ICMPType == header.ICMPEcho || d.ICMPType == header.ICMPv6Echo
+	if mayOpenFlow(d) && (d.Port != 0 || isPing) {
+		return h
+	}
+	return nextHop{}
+}
+
+// attributeNeighborDrops lists drops as the consequence of an earlier finding, and reports whether there is one.
+func (c *scene) attributeNeighborDrops(b batch) bool {
+	const check = "neighbor_failed"
+	causes := []string{
+		"tunnel_neighbor", "tunnel_fdb", "tunnel_down", "tunnel_silent", "tunnel_remote", "vxlan_port", hostfacts.NeighborsDropped,
+	}
+	byDefaultRoute := c.host && c.Matches[b[0].Destination].Dst.Bits() == 0
+	return c.known(check, b) || c.r.explained(check, causes...) || byDefaultRoute && c.follows(check, b, "default_route")
+}
+
+// reportHop reports an unresolved hop with the most specific cause that fits, unless an earlier finding has that cause.
+func (c *scene) reportHop(h nextHop, b batch) {
+	found := cause.NeighborFailed.With(args{
+		"hop": c.address(h.address), "six": h.address.Is6(), "device": c.device(h.device), "destination": b[0].Destination,
+	})
+	if c.host {
+		found = found.With(args{"route": c.hostRoute(b[0].Destination)})
+	}
+	uplink, address := c.hostSubnetWith(h.address)
+	overlay := c.overlayOf(h.device)
+	switch {
+	case h.gateway:
+		found.ID = cause.NeighborFailedGateway
+	case uplink != "" && (c.in.Managed || overlay != nil): // the container's subnet hides one of the host
+		if c.follows("neighbor_failed", b, "subnet_overlap") {
+			return
+		}
+		found = found.With(args{"uplink": uplink, "address": address})
+		found.ID = cause.SubnetOverlapHidden
+	case overlay != nil && c.containers[h.address] == nil && overlay.Neighbor(overlay.SwarmTunnel().Index, h.address) == nil:
+		// Docker's overlay knows no container with that address, here or on another host.
+		if c.follows("neighbor_failed", b, "swarm_address") {
+			return
+		}
+		found = found.With(tunnel{overlay.SwarmTunnel(), overlay}.owner()).With(args{"tunnel": overlay.Title()})
+		found.ID = cause.NeighborFailedOverlay
+	}
+	// The kernel drops the waiting packets only every 3 s, when it gives up.
+	c.add(severity(c.age(b) <= freshFor), found, b)
 }
 
 // overlayOf returns the overlay network of Docker to which a device of the scene's container leads, or nil.

@@ -10,18 +10,20 @@ import (
 )
 
 var _ = onLosses(func(d *facts.KernelDrop) bool {
-	return reason("IP_INNOROUTES", "IP_OUTNOROUTES", "IP_INADDRERRORS", "IP_LOCAL_SOURCE", "IP_INVALID_SOURCE", "IP_INVALID_DEST", "IP_LOCALNET")(d) ||
-		unspecifiedIn(d, "ip_error", "ip_rcv_finish", "ip6_pkt_", "dst_discard")
+	byRouting := reason("IP_INNOROUTES", "IP_OUTNOROUTES", "IP_INADDRERRORS",
+		"IP_LOCAL_SOURCE", "IP_INVALID_SOURCE", "IP_INVALID_DEST", "IP_LOCALNET")
+	return byRouting(d) || unspecifiedIn(d, "ip_error", "ip_rcv_finish", "ip6_pkt_", "dst_discard")
 }, noRoute)
 
 // noRoute reports packets that routing refuses, as long as it does.
 func noRoute(c *scene) {
+	hostCauses := []string{"ip_forward", "tunnel_route", "tunnel_down", "tunnel_detached", "subnet_overlap", "default_route"}
 	for found, b := range c.byCause(2, c.routingFault) {
 		check := found.ID.Entry().Check
 		if c.known(check, b) {
 			continue
 		}
-		if c.host && c.follows(check, b, "ip_forward", "tunnel_route", "tunnel_down", "tunnel_detached", "subnet_overlap", "default_route") {
+		if c.host && c.follows(check, b, hostCauses...) {
 			continue
 		}
 		c.add(c.weigh(b, true), found, b)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
@@ -79,8 +79,8 @@ func (l *link) has(state pathmtu.State) bool {
 // silent reports whether probes get no answer although they should. A peer that sends frames but no probes has them turned off.
 func (l *link) silent() bool {
 	probes := !l.path.Heard.IsZero() || l.node.Name != "" && l.peer.Heard.IsZero()
-	return !l.has(pathmtu.StateReachable) &&
-		(l.has(pathmtu.StateLost) || l.has(pathmtu.StateUnanswered) && l.path.Settled && probes)
+	neverAnswered := l.has(pathmtu.StateUnanswered) && l.path.Settled && probes
+	return !l.has(pathmtu.StateReachable) && (l.has(pathmtu.StateLost) || neverAnswered)
 }
 
 func (l *link) ends() ends {

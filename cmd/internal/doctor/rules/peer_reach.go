@@ -30,7 +30,9 @@ func (l *link) reach() {
 	n, port := l.node, l.daemon.Port
 	noRoute := allAre(l.path.Candidates, pathmtu.StateNoRoute)
 	failedTest := !l.local.Tested.IsZero() && len(l.path.Tests) > 0 && l.path.Tests[0].Back == 0 // probes may take longer to give up
-	dark := l.silent() || noRoute || failedTest && n.Contact > facts.Answers || n.Down && !l.has(pathmtu.StateReachable)
+	failsBothPlanes := failedTest && n.Contact > facts.Answers
+	reportedDown := n.Down && !l.has(pathmtu.StateReachable)
+	dark := l.silent() || noRoute || failsBothPlanes || reportedDown
 	alive := n.Contact == facts.Answers || n.Contact == facts.NotContacted && n.Alive
 	if l.outside() || l.localCause(dark, alive) || dark && l.nat() {
 		return
@@ -94,7 +96,11 @@ func (l *link) localCause(dark, alive bool) bool {
 }
 
 func (l *link) controlPorts() []service {
-	return []service{{Protocol: "tcp", Number: l.node.ControlPort}, {Protocol: "udp", Number: l.node.GossipPort}, {Protocol: "tcp", Number: l.node.GossipPort}}
+	return []service{
+		{Protocol: "tcp", Number: l.node.ControlPort},
+		{Protocol: "udp", Number: l.node.GossipPort},
+		{Protocol: "tcp", Number: l.node.GossipPort},
+	}
 }
 
 func (l *link) controlClosed() bool {

@@ -9,7 +9,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/kerneldrops"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/merge"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 )
 
 var _ = onLosses(func(d *facts.KernelDrop) bool { return kerneldrops.Queue(d.Reason) }, qdiscDrop)
@@ -18,7 +18,7 @@ var _ = onLosses(func(d *facts.KernelDrop) bool { return kerneldrops.Queue(d.Rea
 func qdiscDrop(c *scene) {
 	const trickle = 100 // packets a second
 	for _, r := range c.Rises {
-		if r.Name != facts.QueueDrops || r.Queue == "ingress" || r.Queue == "clsact" || r.Recent.Count == 0 || c.in.Link(r.Device) == nil {
+		if r.Name != facts.QueueDrops || holdsFilters(r.Queue) || r.Recent.Count == 0 || c.in.Link(r.Device) == nil {
 			continue
 		}
 		var b, unresponsive batch
@@ -41,7 +41,11 @@ func qdiscDrop(c *scene) {
 			limit = threshold{3, 0.05}
 		}
 		found := id.With(args{
-			"qdisc": r.Queue, "place": c.on(r.Device), "device": c.device(r.Device), "amount": c.amount(r, "packet"), "flow": c.firstFlow(b),
+			"qdisc":  r.Queue,
+			"place":  c.on(r.Device),
+			"device": c.device(r.Device),
+			"amount": c.amount(r, "packet"),
+			"flow":   c.firstFlow(b),
 		})
 		if !c.host || !slices.ContainsFunc(c.r.Symptoms, func(s *peerv1.Symptom) bool { return s.Kind == merge.LocalLoss }) {
 			c.add(c.weighRise(r, limit, true), found, b)

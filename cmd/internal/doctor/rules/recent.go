@@ -66,7 +66,8 @@ func Abridge(notes []string) []string {
 		return nodes > shown
 	})
 	if nodes > shown {
-		notes = append(notes, fmt.Sprintf("In all, %d nodes had problems in the last hour. See `overlayctl events --cluster --since 1h`.", nodes))
+		notes = append(notes,
+			fmt.Sprintf("In all, %d nodes had problems in the last hour. See `overlayctl events --cluster --since 1h`.", nodes))
 	}
 	return notes
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 var _ = register(daemon, withDaemon(failingResolver))
@@ -41,6 +41,11 @@ func failingResolver(_ *facts.Snapshot, d *facts.Daemon, r *report) {
 		case x.Failed > x.Unanswered+x.Late:
 			id = cause.ResolverFails
 		}
-		r.add(id.With(args{"server": x.Address, "queries": x.Queries, "counts": strings.Join(parts, ", "), "cache": x.Address.IsLoopback()}))
+		r.add(id.With(args{
+			"server":  x.Address,
+			"queries": x.Queries,
+			"counts":  strings.Join(parts, ", "),
+			"cache":   x.Address.IsLoopback(),
+		}))
 	}
 }

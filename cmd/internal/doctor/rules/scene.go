@@ -16,8 +16,8 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/kerneldrops"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/merge"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/vtep"
 )
 
@@ -49,36 +49,55 @@ func onLosses(claim func(*facts.KernelDrop) bool, apply func(*scene)) struct{} {
 	return register(observed, scenes(claim, apply))
 }
 
+// scenes returns a rule that calls apply for each namespace with losses. It skips containers that are starting or stopping.
 func scenes(claim func(*facts.KernelDrop) bool, apply func(*scene)) func(*facts.Snapshot, *report) {
 	return func(s *facts.Snapshot, r *report) {
 		if s.Evidence == nil || len(s.Evidence.Losses) == 0 {
 			return
 		}
-		byInode, containers := s.ByInode(), map[netip.Addr]*facts.Namespace{}
-		for _, n := range s.Inner {
-			for _, l := range n.Links {
-				for _, p := range l.Addresses {
-					if n.Role == facts.Container && p.Addr().IsGlobalUnicast() && s.Host.Owner(p.Addr()) == nil {
-						containers[p.Addr()] = n
-					}
-				}
-			}
-		}
-		for _, l := range s.Evidence.Losses {
-			c := &scene{Snapshot: s, Losses: l, in: byInode[l.Namespace], containers: containers, r: r}
-			if c.in == nil || c.in.Changing && c.in.Role == facts.Container { // it starts or stops
+		byInode, containers := s.ByInode(), containersByAddress(s)
+		for _, losses := range s.Evidence.Losses {
+			n := byInode[losses.Namespace]
+			if n == nil || n.Changing && n.Role == facts.Container {
 				continue
 			}
-			for i := range l.Drops {
-				// A device that is gone belonged to a container that has stopped.
-				if d := &l.Drops[i]; claim != nil && claim(d) && c.has(d.Device) && c.has(d.Ingress) && c.has(d.Route) {
-					c.drops = append(c.drops, d)
-				}
+			c := &scene{Snapshot: s, Losses: losses, in: n, host: n.Role == facts.Host, containers: containers, r: r}
+			if claim != nil {
+				c.drops = c.claimedDrops(claim)
 			}
-			c.host = c.in.Role == facts.Host
 			apply(c)
 		}
 	}
+}
+
+// containersByAddress indexes the containers by their global addresses. It leaves out addresses that the host has too.
+func containersByAddress(s *facts.Snapshot) map[netip.Addr]*facts.Namespace {
+	containers := map[netip.Addr]*facts.Namespace{}
+	for _, n := range s.Inner {
+		if n.Role != facts.Container {
+			continue
+		}
+		for _, l := range n.Links {
+			for _, p := range l.Addresses {
+				if p.Addr().IsGlobalUnicast() && s.Host.Owner(p.Addr()) == nil {
+					containers[p.Addr()] = n
+				}
+			}
+		}
+	}
+	return containers
+}
+
+// claimedDrops returns the drops that claim selects, if their devices still exist. A device that is gone belonged to a container
+// that has stopped.
+func (c *scene) claimedDrops(claim func(*facts.KernelDrop) bool) (drops []*facts.KernelDrop) {
+	for i := range c.Drops {
+		d := &c.Drops[i]
+		if claim(d) && c.has(d.Device) && c.has(d.Ingress) && c.has(d.Route) {
+			drops = append(drops, d)
+		}
+	}
+	return drops
 }
 
 func (c *scene) has(device int) bool { return device == 0 || c.in.Link(device) != nil }
@@ -136,14 +155,16 @@ func (c *scene) byCause(least uint64, fault func(*facts.KernelDrop) cause.Cause)
 func (c *scene) stalls(b batch) bool {
 	return slices.ContainsFunc(c.Evidence.Losses, func(l *facts.Losses) bool {
 		return slices.ContainsFunc(l.Stalls, func(s facts.Stall) bool {
-			return s.Tries >= 2 && s.Working == 0 && !s.Inbound && slices.ContainsFunc(b, func(d *facts.KernelDrop) bool { return belongs(d, s) })
+			keepsFailing := s.Tries >= 2 && s.Working == 0 && !s.Inbound
+			return keepsFailing && slices.ContainsFunc(b, func(d *facts.KernelDrop) bool { return belongs(d, s) })
 		})
 	})
 }
 
 func belongs(d *facts.KernelDrop, s facts.Stall) bool {
-	return d.Protocol == unix.IPPROTO_TCP && (d.Source == s.Remote || d.Destination == s.Remote) &&
-		(slices.Contains(s.Ports, d.Port) || slices.Contains(s.Ports, d.SourcePort))
+	sameRemote := d.Source == s.Remote || d.Destination == s.Remote
+	samePort := slices.Contains(s.Ports, d.Port) || slices.Contains(s.Ports, d.SourcePort)
+	return d.Protocol == unix.IPPROTO_TCP && sameRemote && samePort
 }
 
 func (b batch) count() (n uint64) {
@@ -192,7 +213,7 @@ func (c *scene) rise(names ...string) (sum facts.Rise) {
 	return sum
 }
 
-// untraced is rise for the rules that prefer traced drops. It is zero if there are such.
+// untraced is rise for the rules that prefer traced drops. It returns zero if the kernel's drops were traced.
 func (c *scene) untraced(names ...string) facts.Rise {
 	if c.Evidence.Untraced == "" {
 		return facts.Rise{}
@@ -354,5 +375,6 @@ func (c *scene) own(d *facts.KernelDrop) bool {
 
 // tunnelled reports whether a packet belongs to the underlay of another program's VXLAN device.
 func (c *scene) tunnelled(d *facts.KernelDrop) bool {
-	return c.host && d.Protocol == unix.IPPROTO_UDP && slices.ContainsFunc(allTunnels(c.Snapshot), func(t tunnel) bool { return t.VXLAN.Port == d.Port })
+	usesPort := func(t tunnel) bool { return t.VXLAN.Port == d.Port }
+	return c.host && d.Protocol == unix.IPPROTO_UDP && slices.ContainsFunc(allTunnels(c.Snapshot), usesPort)
 }

@@ -13,7 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
-	"github.com/overlayd/overlayd/cmd/internal/doctor/kerneldrops"
 	"github.com/overlayd/overlayd/internal/fix"
 	"github.com/overlayd/overlayd/internal/printable"
 )
@@ -60,8 +59,14 @@ func (c *scene) address(a netip.Addr) string {
 
 func protocolName(d *facts.KernelDrop) string {
 	names := map[uint8]string{
-		unix.IPPROTO_TCP: "TCP", unix.IPPROTO_UDP: "UDP", unix.IPPROTO_ICMP: "ICMP", unix.IPPROTO_ICMPV6: "ICMPv6", unix.IPPROTO_SCTP: "SCTP",
-		unix.IPPROTO_ESP: "ESP", unix.IPPROTO_GRE: "GRE", unix.IPPROTO_IPIP: "IPIP",
+		unix.IPPROTO_TCP:    "TCP",
+		unix.IPPROTO_UDP:    "UDP",
+		unix.IPPROTO_ICMP:   "ICMP",
+		unix.IPPROTO_ICMPV6: "ICMPv6",
+		unix.IPPROTO_SCTP:   "SCTP",
+		unix.IPPROTO_ESP:    "ESP",
+		unix.IPPROTO_GRE:    "GRE",
+		unix.IPPROTO_IPIP:   "IPIP",
 	}
 	switch {
 	case d.EtherType == unix.ETH_P_ARP:
@@ -105,13 +110,6 @@ func (c *scene) firstFlow(b batch) string {
 	return fmt.Sprintf("%s from %s to %s", protocolName(b[0]), c.address(b[0].Source), c.address(b[0].Destination))
 }
 
-// isReply reports whether a packet goes from a server to its client.
-func isReply(d *facts.KernelDrop) bool {
-	const synACK = kerneldrops.FlagSYN | kerneldrops.FlagACK
-	return d.Conn == kerneldrops.ConnReply || d.TCPFlags&synACK == synACK ||
-		d.Protocol == unix.IPPROTO_ICMP && d.ICMPType == 0 && !d.Fragment || d.Protocol == unix.IPPROTO_ICMPV6 && d.ICMPType == 129
-}
-
 // amount describes the rise of a counter, as in "97 datagrams (45 %) in 12 s".
 func (c *scene) amount(r facts.Rise, noun string) string {
 	share, when := r.Recent, during(r.Until.Sub(r.Since))
@@ -124,7 +122,11 @@ func (c *scene) amount(r facts.Rise, noun string) string {
 		return counted(share.Count, noun) + when
 	}
 	percent := 100 * share.Ratio()
-	return fmt.Sprintf("%s (%.*f %%)%s", counted(share.Count, noun), map[bool]int{true: 1}[percent < 10], percent, when)
+	decimals := 0
+	if percent < 10 {
+		decimals = 1
+	}
+	return fmt.Sprintf("%s (%.*f %%)%s", counted(share.Count, noun), decimals, percent, when)
 }
 
 func counted(n uint64, noun string) string {
@@ -141,7 +143,8 @@ func (c *scene) sysctl(key string, value any) string {
 	if c.host {
 		return fix.Sysctl(c.Files, key, value).String()
 	}
-	return "run `" + inside(c.in) + "sysctl -w " + printable.Shell(fmt.Sprint(key, "=", value)) + "`, and add that to the container's sysctls"
+	command := inside(c.in) + "sysctl -w " + printable.Shell(fmt.Sprint(key, "=", value))
+	return "run `" + command + "`, and add that to the container's sysctls"
 }
 
 // setting returns the numbers of a sysctl. It has at least three, which are 0 if the sysctl is missing.

@@ -45,7 +45,8 @@ func snatRace(s *facts.Snapshot, r *report) {
 // such rules, so they are reported only when connections collide.
 func isDefault(chain string) bool {
 	words := strings.Fields(chain) // family, table, chain
-	return len(words) > 1 && slices.Contains([]string{"nat", "docker-bridges", "netavark", "cni_plugins_masquerade", "cni_hostport", "firewalld"}, words[1])
+	usualTables := []string{"nat", "docker-bridges", "netavark", "cni_plugins_masquerade", "cni_hostport", "firewalld"}
+	return len(words) > 1 && slices.Contains(usualTables, words[1])
 }
 
 // randomPorts returns the fix for the rules that masquerade containers without random ports, or "" if there are none. It
@@ -63,7 +64,8 @@ func randomPorts(s *facts.Snapshot) string {
 	}
 	if len(commands) > 0 {
 		steps = slices.Insert(steps, 0, "run `"+strings.Join(commands, "; ")+"`. Existing connections keep their ports. "+
-			"Run doctor again after a reboot, a firewall reload, or a restart of Docker or the CNI plugin, which then write their own rules again")
+			"Run doctor again after a reboot, a firewall reload, or a restart of Docker or the CNI plugin, "+
+			"which then write their own rules again")
 	}
 	return strings.Join(steps, "; ")
 }

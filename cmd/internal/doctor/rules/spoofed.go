@@ -30,11 +30,14 @@ func spoofed(c *scene) {
 		if port == nil || d.EtherType == unix.ETH_P_ARP || !d.Source.IsGlobalUnicast() {
 			return nil
 		}
-		// Its first address is the registered one. Packets from that are dropped for other reasons.
 		from := byInode[port.Peer.Namespace]
-		if end := from.Link(port.Peer.Index); end == nil || from.Role != facts.Container || from.Changing || slices.ContainsFunc(end.Addresses, func(p netip.Prefix) bool {
-			return p.Addr() == d.Source && (p == end.Address() || p.Addr().Is6())
-		}) {
+		end := from.Link(port.Peer.Index)
+		if end == nil || from.Role != facts.Container || from.Changing {
+			return nil
+		}
+		// Its first address is the registered one. Packets from that are dropped for other reasons.
+		isRegisteredSource := func(p netip.Prefix) bool { return p.Addr() == d.Source && (p == end.Address() || p.Addr().Is6()) }
+		if slices.ContainsFunc(end.Addresses, isRegisteredSource) {
 			return nil
 		}
 		return from

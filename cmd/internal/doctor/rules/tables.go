@@ -9,7 +9,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/firewall"
 	"github.com/overlayd/overlayd/internal/fix"
 	"github.com/overlayd/overlayd/internal/hostfacts"
@@ -76,7 +76,8 @@ func fillers(s *facts.Snapshot) (who, exempt string) {
 				rule := fix.Extra{Table: "raw", Chain: chain, Args: []string{"-p", "udp", "--dport", fmt.Sprint(port), "-j", "NOTRACK"}}
 				now.Commands, later = append(now.Commands, rule.Command()), later.And(keep(s, rule))
 			}
-			exempt = ". VXLAN needs no entries unless the host translates it or accepts it by state. To exempt it, " + now.And(later).String()
+			exempt = ". VXLAN needs no entries unless the host translates it or accepts it by state. To exempt it, " +
+				now.And(later).String()
 		}
 	}
 	return who, exempt

@@ -11,7 +11,8 @@ import (
 )
 
 var _ = onLosses(func(d *facts.KernelDrop) bool {
-	return d.Reason == "PKT_TOO_BIG" || unspecifiedIn(d, "dev_forward_skb", "veth_xmit", "br_dev_queue_push_xmit", "br_nf_dev_queue_xmit", "ip_fragment", "ip_do_fragment", "ip6_fragment")
+	return d.Reason == "PKT_TOO_BIG" || unspecifiedIn(d, "dev_forward_skb", "veth_xmit", "br_dev_queue_push_xmit",
+		"br_nf_dev_queue_xmit", "ip_fragment", "ip_do_fragment", "ip6_fragment")
 }, tooBig)
 
 // tooBig reports packets above the MTU of a device. A router tells the sender, so only repeated drops there are a fault. Bridges

@@ -12,14 +12,18 @@ import (
 )
 
 var _ = onLosses(func(d *facts.KernelDrop) bool {
-	return d.TTL <= 1 && (d.Reason == "IP_INHDR" && strings.Contains(d.Function, "forward") || unspecifiedIn(d, "ip_forward", "ip6_forward"))
+	inForwarding := d.Reason == "IP_INHDR" && strings.Contains(d.Function, "forward") || unspecifiedIn(d, "ip_forward", "ip6_forward")
+	return d.TTL <= 1 && inForwarding
 }, ttlExceeded)
 
 // ttlExceeded reports packets whose TTL runs out here, unless they may come from traceroute.
 func ttlExceeded(c *scene) {
 	for device, b := range batches(c, 2, func(d *facts.KernelDrop) int {
-		traceroute := d.Protocol == unix.IPPROTO_UDP && d.Port >= 33000 && d.Port < 34000 || d.Port == 0 && d.Last.Sub(d.First) < 1500*time.Millisecond
-		if bounces := d.Route == d.Ingress; traceroute && !bounces || d.Way != nil && d.Way.Device != d.Route {
+		udpTraceroute := d.Protocol == unix.IPPROTO_UDP && d.Port >= 33000 && d.Port < 34000
+		icmpTraceroute := d.Port == 0 && d.Last.Sub(d.First) < 1500*time.Millisecond
+		bounces := d.Route == d.Ingress
+		routeChanged := d.Way != nil && d.Way.Device != d.Route
+		if (udpTraceroute || icmpTraceroute) && !bounces || routeChanged {
 			return 0
 		}
 		return d.Route

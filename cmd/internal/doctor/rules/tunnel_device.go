@@ -21,8 +21,15 @@ func tunnelDevice(s *facts.Snapshot, r *report) {
 			r.add(t.fault(cause.TunnelAddress, args{"address": v.Local}))
 		case t.Blocked:
 			r.add(t.fault(cause.TunnelDownBlocked, nil))
-		case t.Master == 0 && (v.Swarm || !t.Address().IsValid() && !slices.ContainsFunc(t.in.Routes, func(x facts.Route) bool { return x.Link == t.Index && x.Dst.Addr().IsGlobalUnicast() })):
+		case t.Master == 0 && (v.Swarm || !t.isRouted()):
 			r.add(t.fault(cause.TunnelDetached, nil)).Weight = severity(v.Swarm)
 		}
 	}
+}
+
+// isRouted reports whether the device has a global address or a route to one, so that it needs no bridge.
+func (t tunnel) isRouted() bool {
+	return t.Address().IsValid() || slices.ContainsFunc(t.in.Routes, func(x facts.Route) bool {
+		return x.Link == t.Index && x.Dst.Addr().IsGlobalUnicast()
+	})
 }

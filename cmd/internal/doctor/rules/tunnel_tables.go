@@ -20,61 +20,131 @@ func tunnelTables(s *facts.Snapshot, r *report) {
 		if !t.Up || t.in.Changing || r.explained("tunnel_route", "tunnel_detached") {
 			continue
 		}
-		vteps, routes := t.in.VTEPs(t.Index), t.routes()
-		floods := vteps[facts.FloodMAC].IsValid()
-		neighbors, routed, byMAC := map[netip.Addr]facts.Neighbor{}, map[netip.Addr]bool{}, map[string]netip.Addr{}
-		for _, e := range t.in.Neighbors {
-			if e.Link == t.Index {
-				neighbors[e.Address] = e
-			}
-		}
-		var noNeighbor, noFDB, noRoute, shared []string
-		for _, x := range routes {
-			if e, ok := neighbors[x.Gateway]; !routed[x.Gateway] && (!ok && !floods || e.Unresolved()) {
-				noNeighbor = append(noNeighbor, fmt.Sprintf("%v (the gateway to %v)", x.Gateway, x.Dst))
-			}
-			routed[x.Gateway] = true
-		}
-		onLink := slices.DeleteFunc(slices.Clone(t.in.Routes), func(x facts.Route) bool { return x.Link != t.Index || x.Gateway.IsValid() })
-		for _, a := range slices.SortedFunc(maps.Keys(neighbors), netip.Addr.Compare) {
-			e := neighbors[a]
-			if !e.Static() {
-				continue
-			}
-			if !floods && !vteps[e.MAC].IsValid() {
-				noFDB = append(noFDB, fmt.Sprintf("%s (%v)", e.MAC, a))
-			}
-			if t.Master != 0 {
-				byMAC[e.MAC] = a
-				continue
-			}
-			if !routed[a] && !slices.ContainsFunc(onLink, func(x facts.Route) bool { return x.Dst.Contains(a) }) {
-				noRoute = append(noRoute, a.String())
-			}
-			if other := byMAC[e.MAC]; e.MAC == t.MAC {
-				shared = append(shared, fmt.Sprintf("%s for this host and %v", e.MAC, a))
-			} else if other.IsValid() && other.Is4() == a.Is4() && routed[a] && routed[other] {
-				shared = append(shared, fmt.Sprintf("%s for %v and %v", e.MAC, other, a))
-			}
-			byMAC[e.MAC] = a
-		}
-		for _, mac := range slices.Sorted(maps.Keys(vteps)) { // Docker's device answers ARP from its neighbour entries
-			if t.VXLAN.Swarm && !byMAC[mac].IsValid() && slices.Contains(t.in.FDB, facts.FDBEntry{Link: t.Index, MAC: mac, Remote: vteps[mac], Static: true}) {
-				noNeighbor = append(noNeighbor, fmt.Sprintf("the container with the MAC address %s on %v", mac, vteps[mac]))
-			}
-		}
 		add := func(id cause.ID, entries []string) {
 			if len(entries) > 0 {
 				r.add(t.fault(id, args{"entries": merge.List(entries)}))
 			}
 		}
-		if floods {
-			add(cause.TunnelNeighborFlooded, noNeighbor)
-		} else {
-			add(cause.TunnelNeighbor, noNeighbor)
+		entries := entriesOf(t)
+		noNeighbor := cause.TunnelNeighbor
+		if entries.floods {
+			noNeighbor = cause.TunnelNeighborFlooded
 		}
-		add(cause.TunnelFDB, noFDB)
-		add(cause.TunnelRoute, noRoute)
-		add(cause.TunnelMAC, shared)
+		add(noNeighbor, append(entries.gatewaysWithoutNeighbor(), entries.containersWithoutNeighbor()...))
+		add(cause.TunnelFDB, entries.neighborsWithoutFDB())
+		if t.Master == 0 { // a bridge port does not route
+			add(cause.TunnelRoute, entries.neighborsWithoutRoute())
+			add(cause.TunnelMAC, entries.sharedMACs())
+		}
 	}
+}
+
+// tunnelEntries holds the routes, neighbours and FDB of one VXLAN device. Each method describes the entries that have one kind of gap.
+type tunnelEntries struct {
+	device    tunnel
+	routes    []facts.Route // the first route by each gateway
+	isGateway map[netip.Addr]bool
+	neighbors map[netip.Addr]facts.Neighbor
+	static    []facts.Neighbor      // the configured neighbours, sorted by address
+	vteps     map[string]netip.Addr // by MAC address
+	floods    bool                  // the FDB has a default entry, so missing entries can be learned
+}
+
+func entriesOf(t tunnel) *tunnelEntries {
+	e := &tunnelEntries{
+		device:    t,
+		isGateway: map[netip.Addr]bool{},
+		neighbors: map[netip.Addr]facts.Neighbor{},
+		vteps:     t.in.VTEPs(t.Index),
+	}
+	e.floods = e.vteps[facts.FloodMAC].IsValid()
+	for _, x := range t.routes() {
+		if !e.isGateway[x.Gateway] {
+			e.isGateway[x.Gateway] = true
+			e.routes = append(e.routes, x)
+		}
+	}
+	for _, n := range t.in.Neighbors {
+		if n.Link == t.Index {
+			e.neighbors[n.Address] = n
+		}
+	}
+	for _, n := range e.neighbors {
+		if n.Static() {
+			e.static = append(e.static, n)
+		}
+	}
+	slices.SortFunc(e.static, func(a, b facts.Neighbor) int { return a.Address.Compare(b.Address) })
+	return e
+}
+
+func (e *tunnelEntries) gatewaysWithoutNeighbor() (gaps []string) {
+	for _, x := range e.routes {
+		n, exists := e.neighbors[x.Gateway]
+		if !exists && !e.floods || n.Unresolved() {
+			gaps = append(gaps, fmt.Sprintf("%v (the gateway to %v)", x.Gateway, x.Dst))
+		}
+	}
+	return gaps
+}
+
+// containersWithoutNeighbor applies only to Docker's device, which answers ARP from its neighbour entries.
+func (e *tunnelEntries) containersWithoutNeighbor() (gaps []string) {
+	if !e.device.VXLAN.Swarm {
+		return nil
+	}
+	addressOf := map[string]netip.Addr{}
+	for _, n := range e.static {
+		addressOf[n.MAC] = n.Address
+	}
+	for _, mac := range slices.Sorted(maps.Keys(e.vteps)) {
+		configured := facts.FDBEntry{Link: e.device.Index, MAC: mac, Remote: e.vteps[mac], Static: true}
+		if !addressOf[mac].IsValid() && slices.Contains(e.device.in.FDB, configured) {
+			gaps = append(gaps, fmt.Sprintf("the container with the MAC address %s on %v", mac, e.vteps[mac]))
+		}
+	}
+	return gaps
+}
+
+func (e *tunnelEntries) neighborsWithoutFDB() (gaps []string) {
+	if e.floods {
+		return nil
+	}
+	for _, n := range e.static {
+		if !e.vteps[n.MAC].IsValid() {
+			gaps = append(gaps, fmt.Sprintf("%s (%v)", n.MAC, n.Address))
+		}
+	}
+	return gaps
+}
+
+// neighborsWithoutRoute finds the configured neighbours that are neither a gateway nor within a connected route.
+func (e *tunnelEntries) neighborsWithoutRoute() (gaps []string) {
+	connected := slices.DeleteFunc(slices.Clone(e.device.in.Routes), func(x facts.Route) bool {
+		return x.Link != e.device.Index || x.Gateway.IsValid()
+	})
+	for _, n := range e.static {
+		covers := func(x facts.Route) bool { return x.Dst.Contains(n.Address) }
+		if !e.isGateway[n.Address] && !slices.ContainsFunc(connected, covers) {
+			gaps = append(gaps, n.Address.String())
+		}
+	}
+	return gaps
+}
+
+// sharedMACs finds a neighbour with the device's own MAC address, and two gateways of one family with the same MAC address.
+func (e *tunnelEntries) sharedMACs() (shared []string) {
+	addressOf := map[string]netip.Addr{}
+	for _, n := range e.static {
+		other := addressOf[n.MAC]
+		sameFamily := other.IsValid() && other.Is4() == n.Address.Is4()
+		switch {
+		case n.MAC == e.device.MAC:
+			shared = append(shared, fmt.Sprintf("%s for this host and %v", n.MAC, n.Address))
+		case sameFamily && e.isGateway[n.Address] && e.isGateway[other]:
+			shared = append(shared, fmt.Sprintf("%s for %v and %v", n.MAC, other, n.Address))
+		}
+		addressOf[n.MAC] = n.Address
+	}
+	return shared
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/merge"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/hostfacts"
 )
 
@@ -19,60 +19,87 @@ var _ = register(tunnels, tunnelUnderlay)
 // tunnelUnderlay reports the remotes that another program's VXLAN does not reach. It names a cause on this host if there is one,
 // and otherwise what the probes have shown.
 func tunnelUnderlay(s *facts.Snapshot, r *report) {
-	type key struct {
-		namespace uint64
-		link      int
-		remote    netip.Addr
-	}
-	type path struct {
-		tunnel
-		remote netip.Addr
-	}
-	tests := map[key]*facts.TunnelTest{}
-	for i, t := range s.Tunnels {
-		tests[key{t.Namespace, t.Link, t.Remote}] = &s.Tunnels[i]
-	}
 	own := newLocal(s)
 	for a, remote := range s.Remotes {
 		own.peers = append(own.peers, underlayPeer{ends: ends{remote.Route.Src, a, remote.Route.Device}})
 	}
 	slices.SortFunc(own.peers, func(a, b underlayPeer) int { return a.Remote.Compare(b.Remote) })
-	var broken groups[path]
-	for _, t := range allTunnels(s) {
-		if !t.Up || t.Blocked || t.VXLAN.Local.IsGlobalUnicast() && s.Host.Owner(t.VXLAN.Local) == nil { // see tunnelDevice
+	var broken groups[tunnelPath]
+	for _, p := range unprovenPaths(s) {
+		found := remoteFault(own, p.tunnel, p.remote, p.silent)
+		if found.ID == cause.TunnelSilent && r.explained("tunnel_silent", tunnelCauses...) {
 			continue
 		}
-		for _, a := range t.in.Remotes(t.Index) {
-			test := tests[key{t.in.Inode, t.Index, a}]
-			if s.Remotes[a] == nil || test != nil && test.Answered {
-				continue
-			}
-			found := remoteFault(own, t, a, test != nil)
-			if found.ID == cause.TunnelSilent && r.explained("tunnel_silent", tunnelCauses...) {
-				continue
-			}
-			broken.add(found, path{t, a})
-		}
+		broken.add(found, p)
 	}
 	for found, paths := range broken.all {
-		var remotes []netip.Addr
-		var users []string
-		used := false
-		for _, p := range paths {
-			remotes, users = append(remotes, p.remote), append(users, p.String())
-			used = used || !p.VXLAN.Swarm || !unusedIngress(s, p.in)
-		}
-		slices.SortFunc(remotes, netip.Addr.Compare)
-		remotes, users = slices.Compact(remotes), slices.Compact(users)
-		found = found.With(args{"peers": list(remotes), "tunnel": merge.List(users)})
-		// Without overlayd's networks, the Swarm's next service needs this path.
-		onOverlayd := s.Daemon != nil && len(s.Daemon.Networks) > 0
-		r.add(found, append(texts(remotes), users...)...).Weight = severity(used || !onOverlayd)
+		reportPaths(s, r, found, paths)
 	}
 }
 
+// tunnelPath is the path from a VXLAN device to one of its remotes.
+type tunnelPath struct {
+	tunnel
+	remote netip.Addr
+	silent bool // pings through the tunnel got no reply; false = none were sent
+}
+
+// unprovenPaths returns the paths of working devices over which no ping has been answered.
+func unprovenPaths(s *facts.Snapshot) (paths []tunnelPath) {
+	type key struct {
+		namespace uint64
+		link      int
+		remote    netip.Addr
+	}
+	tests := map[key]facts.TunnelTest{}
+	for _, t := range s.Tunnels {
+		tests[key{t.Namespace, t.Link, t.Remote}] = t
+	}
+	for _, t := range allTunnels(s) {
+		lostAddress := t.VXLAN.Local.IsGlobalUnicast() && s.Host.Owner(t.VXLAN.Local) == nil
+		if !t.Up || t.Blocked || lostAddress { // tunnelDevice reports these
+			continue
+		}
+		for _, remote := range t.in.Remotes(t.Index) {
+			test, tested := tests[key{t.in.Inode, t.Index, remote}]
+			if s.Remotes[remote] != nil && !test.Answered {
+				paths = append(paths, tunnelPath{tunnel: t, remote: remote, silent: tested})
+			}
+		}
+	}
+	return paths
+}
+
+// reportPaths adds one finding for the paths that share a cause. It is only a risk if all belong to an unused ingress network, and the
+// host has networks of overlayd.
+func reportPaths(s *facts.Snapshot, r *report, found cause.Cause, paths []tunnelPath) {
+	var remotes []netip.Addr
+	var users []string
+	used := false
+	for _, p := range paths {
+		remotes, users = append(remotes, p.remote), append(users, p.String())
+		used = used || !p.VXLAN.Swarm || !unusedIngress(s, p.in)
+	}
+	slices.SortFunc(remotes, netip.Addr.Compare)
+	remotes, users = slices.Compact(remotes), slices.Compact(users)
+	found = found.With(args{"peers": list(remotes), "tunnel": merge.List(users)})
+	// Without overlayd's networks, the Swarm's next service needs this path.
+	onOverlayd := s.Daemon != nil && len(s.Daemon.Networks) > 0
+	r.add(found, append(texts(remotes), users...)...).Weight = severity(used || !onOverlayd)
+}
+
 // tunnelCauses are the findings of earlier rules that also stop test packets.
-var tunnelCauses = []string{"hairpin", "route_diverted", "node_subnet", "tunnel_route", "tunnel_mac", "tunnel_detached", hostfacts.AddressShared, hostfacts.ConntrackDropped, hostfacts.NeighborsDropped}
+var tunnelCauses = []string{
+	"hairpin",
+	"route_diverted",
+	"node_subnet",
+	"tunnel_route",
+	"tunnel_mac",
+	"tunnel_detached",
+	hostfacts.AddressShared,
+	hostfacts.ConntrackDropped,
+	hostfacts.NeighborsDropped,
+}
 
 // remoteFault returns the first cause that keeps a tunnel from a remote. silent says that pings through the tunnel got no reply.
 func remoteFault(own *local, t tunnel, a netip.Addr, silent bool) cause.Cause {
@@ -106,9 +133,10 @@ func remoteFault(own *local, t tunnel, a netip.Addr, silent bool) cause.Cause {
 
 // silentTunnelsExplained removes the findings that point to another host, if that host's own snapshot has a loss with a cause.
 func silentTunnelsExplained(snapshots []*facts.Snapshot, reports []*peerv1.Report) {
+	isLossWithCause := func(f *overlaydv1.Finding) bool { return f.Weight == api.WeightLoss && f.Check != "tunnel_silent" }
 	var atFault []string // addresses
 	for i, r := range reports {
-		if slices.ContainsFunc(r.Findings, func(f *overlaydv1.Finding) bool { return f.Weight == api.WeightLoss && f.Check != "tunnel_silent" }) {
+		if slices.ContainsFunc(r.Findings, isLossWithCause) {
 			for _, remote := range snapshots[i].Remotes {
 				atFault = append(atFault, remote.Route.Src.String())
 			}

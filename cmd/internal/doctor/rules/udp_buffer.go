@@ -16,7 +16,10 @@ var _ = onLosses(reason("SOCKET_RCVBUFF"), udpBuffer)
 func udpBuffer(c *scene) {
 	r, limit := c.rise("UdpRcvbufErrors", "Udp6RcvbufErrors"), threshold{5, 0.05}
 	// Bulk traffic fills the sockets of tunnels, and TCP inside them adapts. `overlayctl drops` has the count.
-	if s, open := c.socket(false); open && !c.ownPort(s.Local.Port()) && !(c.host && slices.Contains(kerneldrops.VXLANPorts(), s.Local.Port())) {
+	ofTunnel := func(port uint16) bool {
+		return c.ownPort(port) || c.host && slices.Contains(kerneldrops.VXLANPorts(), port)
+	}
+	if s, open := c.socket(false); open && !ofTunnel(s.Local.Port()) {
 		if s.Queued >= s.Limit*3/4 && c.host { // other sockets dilute the share
 			limit = threshold{least: 20}
 		}
@@ -35,8 +38,9 @@ func udpBuffer(c *scene) {
 
 	// A full qdisc raises the same counter, and overlayd counts its own as send_no_buffer.
 	r = c.rise("UdpSndbufErrors", "Udp6SndbufErrors")
-	if c.rise(facts.QueueDrops).Recent.Count == 0 && c.rise(facts.DeviceCounter+"tx_dropped").Recent.Count == 0 &&
-		len(c.Drops) == 0 && !(c.host && c.Daemon != nil) {
+	deviceDrops := c.rise(facts.QueueDrops).Recent.Count > 0 || c.rise(facts.DeviceCounter+"tx_dropped").Recent.Count > 0
+	hasDaemon := c.host && c.Daemon != nil
+	if !deviceDrops && len(c.Drops) == 0 && !hasDaemon {
 		c.add(c.weighRise(r, threshold{20, 0.2}, false), cause.UDPSendBuffer.With(args{"amount": c.amount(r, "datagram")}), nil)
 	}
 }

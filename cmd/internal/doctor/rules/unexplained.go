@@ -18,44 +18,74 @@ var _ = register(remaining, scenes(func(d *facts.KernelDrop) bool {
 
 // unexplained reports the lasting drops that no other rule knows, with what the kernel says about them.
 func unexplained(c *scene) {
-	type place struct {
-		reason, function string
-		device           int
+	for p, b := range batches(c, 3, c.notablePlace) {
+		c.reportUnexplained(p, b)
 	}
-	for p, b := range batches(c, 3, func(d *facts.KernelDrop) place {
-		// The drops of a device without a carrier, or of frames that nothing here would take, say nothing new.
-		l := c.in.Link(d.Device)
-		if l != nil && (!l.Up || !l.Carrier || l.Blocked) || !d.Source.IsValid() || !c.wanted(d) && d.Count < 10 || d.Count < 2 && !c.stalls(batch{d}) {
-			return place{}
-		}
-		return place{d.Reason, d.Function, d.Device}
-	}) {
-		if b.span() < time.Second && !c.stalls(b) || c.known("unexplained", b) || p.reason == "NEIGH_CREATEFAIL" && c.r.explained("unexplained", hostfacts.NeighborsDropped) {
-			continue
-		}
-		a := args{"meaning": kerneldrops.Explain(p.reason, p.function).Text, "source": b[0].Source, "destination": b[0].Destination}
-		if p.device != 0 {
-			a["place"] = strings.TrimSuffix(c.on(p.device), ",")
-		}
-		if p.function != "" {
-			a["reason"], a["function"] = p.reason, p.function
-		}
-		c.add(c.weigh(b, false), cause.Unexplained.With(a), b)
-	}
-	if c.Evidence.Untraced == "" {
+	// Counters stand in for drops that could not be traced. overlayd counts the drops in its networks itself.
+	if c.Evidence.Untraced == "" || c.in.Role == facts.Network {
 		return
 	}
 	for _, r := range c.Rises {
-		l := c.in.Link(r.Device)
-		switch {
-		case r.Live.Count < 3 || c.in.Role == facts.Network:
-		case r.Name == facts.DeviceCounter+"tx_dropped" && l != nil && l.Kind != "tuntap" && l.Carrier && r.Live.Ratio() >= 0.05:
-			if !c.known("unexplained", nil) && !c.r.explained("unexplained", "container_mtu", "tunnel_fdb") {
-				found := cause.UnexplainedSending.With(args{"place": c.on(r.Device), "device": l.Name, "amount": c.amount(r, "packet")})
-				c.add(api.WeightRisk, found, nil)
-			}
-		case r.Name == "IpFragFails", r.Name == "IpInDiscards", strings.Contains(r.Name, "Truncated"), strings.Contains(r.Name, "MD5"), strings.Contains(r.Name, "MinTTL"):
-			c.add(api.WeightRisk, cause.UnexplainedCounted.With(args{"amount": c.amount(r, "packet"), "counter": r.Name}), nil)
+		if r.Live.Count >= 3 {
+			c.reportUnexplainedRise(r)
 		}
+	}
+}
+
+// dropPlace is where in the kernel a packet was dropped.
+type dropPlace struct {
+	reason, function string
+	device           int
+}
+
+// notablePlace returns the place of a drop, or the zero value if the drop is not worth a finding.
+func (c *scene) notablePlace(d *facts.KernelDrop) dropPlace {
+	l := c.in.Link(d.Device)
+	switch {
+	case l != nil && (!l.Up || !l.Carrier || l.Blocked): // such a device drops everything
+		return dropPlace{}
+	case !d.Source.IsValid(): // the flow is unknown
+		return dropPlace{}
+	case !c.wanted(d) && d.Count < 10: // a few packets that nothing here would take
+		return dropPlace{}
+	case d.Count < 2 && !c.stalls(batch{d}): // a single loss without an effect
+		return dropPlace{}
+	}
+	return dropPlace{d.Reason, d.Function, d.Device}
+}
+
+// reportUnexplained reports the drops at a place, unless they were brief or an earlier finding explains them.
+func (c *scene) reportUnexplained(p dropPlace, b batch) {
+	brief := b.span() < time.Second && !c.stalls(b)
+	if brief || c.known("unexplained", b) {
+		return
+	}
+	if p.reason == "NEIGH_CREATEFAIL" && c.r.explained("unexplained", hostfacts.NeighborsDropped) {
+		return
+	}
+	a := args{"meaning": kerneldrops.Explain(p.reason, p.function).Text, "source": b[0].Source, "destination": b[0].Destination}
+	if p.device != 0 {
+		a["place"] = strings.TrimSuffix(c.on(p.device), ",")
+	}
+	if p.function != "" {
+		a["reason"], a["function"] = p.reason, p.function
+	}
+	c.add(c.weigh(b, false), cause.Unexplained.With(a), b)
+}
+
+// reportUnexplainedRise reports a rising counter, if it is one of those that have no rule of their own.
+func (c *scene) reportUnexplainedRise(r facts.Rise) {
+	l := c.in.Link(r.Device)
+	shouldSend := l != nil && l.Kind != "tuntap" && l.Carrier
+	nameHas := func(word string) bool { return strings.Contains(r.Name, word) }
+	switch {
+	case r.Name == facts.DeviceCounter+"tx_dropped" && shouldSend && r.Live.Ratio() >= 0.05:
+		if c.known("unexplained", nil) || c.r.explained("unexplained", "container_mtu", "tunnel_fdb") {
+			return
+		}
+		found := cause.UnexplainedSending.With(args{"place": c.on(r.Device), "device": l.Name, "amount": c.amount(r, "packet")})
+		c.add(api.WeightRisk, found, nil)
+	case r.Name == "IpFragFails", r.Name == "IpInDiscards", nameHas("Truncated"), nameHas("MD5"), nameHas("MinTTL"):
+		c.add(api.WeightRisk, cause.UnexplainedCounted.With(args{"amount": c.amount(r, "packet"), "counter": r.Name}), nil)
 	}
 }

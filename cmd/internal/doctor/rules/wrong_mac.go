@@ -15,7 +15,8 @@ var _ = onLosses(reason("OTHERHOST"), wrongMAC)
 func wrongMAC(c *scene) {
 	for l, b := range batches(c, 2, func(d *facts.KernelDrop) *facts.Link {
 		l := c.in.Link(d.Device)
-		if l == nil || l.MAC == d.DestinationMAC || slices.ContainsFunc(c.in.Links, func(o facts.Link) bool { return o.MAC == d.DestinationMAC }) {
+		hasMAC := func(o facts.Link) bool { return o.MAC == d.DestinationMAC }
+		if l == nil || slices.ContainsFunc(c.in.Links, hasMAC) {
 			return nil
 		}
 		if routes := l.VXLAN != nil && l.Master == 0 && c.containers[d.Destination] != nil; !routes && c.in.Owner(d.Destination) != l {
