@@ -10,7 +10,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/trace"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 // astray returns the step for a packet that has failed after it left by the default route, if this host should have sent it otherwise.
@@ -23,27 +23,36 @@ func (h *host) astray(test trace.Flow, f trace.Fate) *overlaydv1.Step {
 	}
 	// The subnets of an overlay's nodes are parts of one range, usually a /16.
 	near := func(a netip.Addr) bool {
-		return netip.PrefixFrom(a, map[bool]int{true: 16, false: 48}[a.Is4()]).Contains(dst)
+		if a.Is4() {
+			return netip.PrefixFrom(a, 16).Contains(dst)
+		}
+		return netip.PrefixFrom(a, 48).Contains(dst)
 	}
 	var tunnel *facts.Link
 	overlay := h.own.Owner(test.Src.Addr()) == nil && near(test.Src.Addr())
 	for i, l := range h.own.Links {
 		if l.VXLAN != nil {
-			tunnel, overlay = &h.own.Links[i], overlay || slices.ContainsFunc(l.Addresses, func(p netip.Prefix) bool { return near(p.Addr()) })
+			tunnel = &h.own.Links[i]
+			overlay = overlay || slices.ContainsFunc(l.Addresses, func(p netip.Prefix) bool { return near(p.Addr()) })
 		}
 	}
-	underlay := slices.ContainsFunc(h.own.Routes, func(r facts.Route) bool { return r.Dst.Bits() <= 1 && r.Gateway.IsValid() && near(r.Gateway) })
+	underlay := slices.ContainsFunc(h.own.Routes, func(r facts.Route) bool {
+		return r.Dst.Bits() <= 1 && r.Gateway.IsValid() && near(r.Gateway)
+	})
 	failed := f.Outcome() == api.OutcomeDrops
+	lacksRoute := !specific && !underlay
+	mayBeService := dst.IsPrivate() && dst == test.Dst.Addr()
 	args := cause.Args{"source": src, "destination": dst, "failed": failed}
 	var s *overlaydv1.Step
 	switch {
-	case !specific && overlay && !underlay && tunnel != nil:
+	case lacksRoute && overlay && tunnel != nil:
 		args["device"], args["down"] = tunnel.Name, !tunnel.Up
 		s = cause.StepNoOverlayRoute.With(args).Step(f.Outcome())
-	case !specific && overlay && !underlay: // only the similar address suggests an overlay
+	case lacksRoute && overlay: // only the similar address suggests an overlay
 		s = verdict.Unknown(cause.StepNoOverlayRoute, args)
-	case !specific && tunnel != nil && !underlay && dst.IsPrivate() && dst == test.Dst.Addr():
-		f.End.Reason += fmt.Sprintf("; it took the default route with the source %v, so if %v is a service's address, this host lacks its DNAT rule", src, dst)
+	case lacksRoute && tunnel != nil && mayBeService:
+		f.End.Reason += fmt.Sprintf("; it took the default route with the source %v, "+
+			"so if %v is a service's address, this host lacks its DNAT rule", src, dst)
 		return nil
 	case h.own.Owner(src) == nil && src.IsPrivate() && !near(src) && f.End.Node == h.node:
 		s = verdict.Unknown(cause.StepNotMasqueraded, args)

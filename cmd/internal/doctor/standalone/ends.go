@@ -30,11 +30,11 @@ type end struct {
 	trace.Place
 	name       string // without its kind
 	addresses  []netip.Prefix
-	source     netip.Addr // that FROM names; invalid = any
+	source     netip.Addr // the address to send from, if FROM is one; invalid = any
 	resolvConf string     // its path, if Docker knows it
 }
 
-// host has what FROM and TO can name.
+// host holds the namespaces that FROM and TO can name.
 type host struct {
 	Options
 	node  string
@@ -105,45 +105,85 @@ func (h *host) find(ctx context.Context, text string, client bool) (*end, error)
 	if filepath.IsAbs(text) {
 		return h.at(text, "namespace", text)
 	}
+	e, err := h.findContainer(ctx, text, client)
+	if errors.Is(err, errUnknown) {
+		return h.findOther(text, client)
+	}
+	return e, err
+}
+
+// findContainer looks for a container or a pod, as NAME or NAMESPACE/NAME. Docker also knows those that the scan has not found.
+func (h *host) findContainer(ctx context.Context, text string, client bool) (*end, error) {
 	namespace, name, qualified := strings.Cut(text, "/")
 	e, err := h.only(text, func(n *facts.Namespace) bool {
 		return n.Name == text || qualified && n.Name == name && endOf(n).mayBeIn(namespace)
 	})
-	var c struct {
-		Name, ResolvConfPath string
-		State                struct{ Pid int }
-	}
-	if !qualified && h.Docker != "" {
-		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
-		defer cancel()
-		_ = dockerapi.New(h.Docker).Get(ctx, "/containers/"+url.PathEscape(text)+"/json", &c) // the host may have no Docker
-		c.Name = strings.TrimPrefix(c.Name, "/")
-		if c.Name != text && (!client || len(text) < 12) { // Docker takes "db" for the start of an ID
-			c.Name = ""
-		}
-	}
-	if errors.Is(err, errUnknown) && c.Name != "" && c.State.Pid != 0 {
-		e, err = h.at(fmt.Sprintf("/proc/%d/ns/net", c.State.Pid), "container", c.Name)
-	}
-	if !errors.Is(err, errUnknown) {
-		if err == nil && c.Name != "" {
-			e.resolvConf = c.ResolvConfPath
-		}
+	if qualified {
 		return e, err
 	}
-	_, notPID := strconv.ParseUint(text, 10, 31)
-	task := slices.IndexFunc(h.inner, func(n *facts.Namespace) bool { return n.Role == facts.Container && strings.HasPrefix(n.Name, text+".") })
-	switch _, unnamed := os.Stat(filepath.Join(netname.Dir, text)); {
-	case c.Name != "":
-		return nil, fmt.Errorf("the container %s does not run: start it", c.Name)
-	case !qualified && unnamed == nil:
-		return h.at(filepath.Join(netname.Dir, text), "namespace", text)
-	case text == "host", client && (text == h.node || text == "localhost"):
+	c := h.askDocker(ctx, text, client)
+	if c.Name == "" {
+		return e, err
+	}
+	if errors.Is(err, errUnknown) {
+		if c.State.Pid == 0 {
+			return nil, fmt.Errorf("the container %s does not run: start it", c.Name)
+		}
+		e, err = h.at(fmt.Sprintf("/proc/%d/ns/net", c.State.Pid), "container", c.Name)
+	}
+	if err == nil {
+		e.resolvConf = c.ResolvConfPath
+	}
+	return e, err
+}
+
+// dockerContainer is a part of Docker's description of a container.
+type dockerContainer struct {
+	Name, ResolvConfPath string
+	State                struct{ Pid int }
+}
+
+// askDocker returns the container with a name, or the zero value. A client may also be given by its ID.
+func (h *host) askDocker(ctx context.Context, text string, client bool) dockerContainer {
+	const shortIDLen = 12
+	if h.Docker == "" {
+		return dockerContainer{}
+	}
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	var c dockerContainer
+	_ = dockerapi.New(h.Docker).Get(ctx, "/containers/"+url.PathEscape(text)+"/json", &c) // the host may have no Docker
+	c.Name = strings.TrimPrefix(c.Name, "/")
+	mayBeID := client && len(text) >= shortIDLen // Docker also takes "db" for the start of an ID
+	if c.Name != text && !mayBeID {
+		return dockerContainer{}
+	}
+	return c
+}
+
+// findOther looks for a named namespace, and then for the word "host". For a client, it goes on with the host's name, a process ID
+// and a Swarm service.
+func (h *host) findOther(text string, client bool) (*end, error) {
+	path := filepath.Join(netname.Dir, text)
+	if _, err := os.Stat(path); err == nil && !strings.Contains(text, "/") {
+		return h.at(path, "namespace", text)
+	}
+	if text == "host" {
 		return endOf(h.own), nil
-	case client && notPID == nil:
+	}
+	if !client {
+		return nil, errUnknown
+	}
+	if text == h.node || text == "localhost" {
+		return endOf(h.own), nil
+	}
+	if _, err := strconv.ParseUint(text, 10, 31); err == nil {
 		return h.at("/proc/"+text+"/ns/net", "process", text)
-	case client && task >= 0:
-		return endOf(h.inner[task]), nil
+	}
+	for _, n := range h.inner {
+		if n.Role == facts.Container && strings.HasPrefix(n.Name, text+".") { // a task is named SERVICE.SLOT.ID
+			return endOf(n), nil
+		}
 	}
 	return nil, errUnknown
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/trace"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/printable"
 )
@@ -25,8 +25,8 @@ import (
 // Options says where to look.
 type Options struct {
 	Docker   string          // the engine's socket, which need not exist
-	Datagram *trace.Datagram // in which a client on another host sends; may be nil
-	Wait     time.Duration   // for the packet of such a client
+	Datagram *trace.Datagram // the VXLAN datagram that carries the packet of a client on another host; may be nil
+	Wait     time.Duration   // how long to wait for the packet of such a client
 	Notice   func(string)    // tells the user that the wait begins
 }
 
@@ -41,66 +41,95 @@ func Explain(ctx context.Context, req *overlaydv1.ExplainRequest, o Options) (*o
 	}
 	protocol := cmp.Or(map[string]uint8{"tcp": header.ProtoTCP, "udp": header.ProtoUDP}[req.Protocol], header.ProtoICMP)
 	from, err := h.find(ctx, req.From, true)
-	if src, notAddress := netip.ParseAddr(req.From); notAddress == nil && (o.Datagram != nil || errors.Is(err, errUnknown)) {
+	src, notAddress := netip.ParseAddr(req.From)
+	remoteClient := notAddress == nil && (o.Datagram != nil || errors.Is(err, errUnknown))
+	switch {
+	case remoteClient:
 		return h.arrival(ctx, src.Unmap().WithZone(""), req.To, protocol, uint16(req.Port))
-	} else if o.Datagram != nil {
+	case o.Datagram != nil:
 		return nil, errors.New("from: with --vxlan, it is the address of the client on the other host")
-	} else if err != nil {
+	case err != nil:
 		return nil, fmt.Errorf("from: %s: %w", printable.Quote(req.From), err)
 	}
-
 	from.sendFrom(req.From)
-	res := &overlaydv1.ExplainResponse{Sent: true, From: h.title(from), To: req.To}
-	var to *end
-	var name lookup
-	dst, notAddress := netip.ParseAddr(req.To)
-	if notAddress != nil {
-		to, err = h.find(ctx, req.To, false)
-		switch {
-		case err == nil:
-			res.To, dst = h.title(to), to.addressFor(from)
-			if !dst.IsValid() {
-				return nil, fmt.Errorf("to: %s has no address: attach it to a network", to.Name)
-			}
-		case errors.Is(err, errUnknown):
-			host := req.To
-			if namespace, service, ok := strings.Cut(host, "/"); ok {
-				host = service + "." + namespace
-			}
-			if _, ok := dns.IsDomainName(host); !ok {
-				return nil, fmt.Errorf("to: %s is neither a name nor an address", printable.Quote(req.To))
-			}
-			name, err = from.resolve(ctx, host)
-			if err != nil {
-				return nil, err
-			}
-			dst = name.address
-		default:
-			return nil, fmt.Errorf("to: %w", err)
-		}
-		if dst.IsValid() {
-			res.To += fmt.Sprintf(" (%v)", dst)
-		}
+	return h.departure(ctx, from, req.To, protocol, uint16(req.Port))
+}
+
+// departure follows the packet of a client on this host. If TO is a name that does not resolve, it explains that instead.
+func (h *host) departure(ctx context.Context, from *end, to string, protocol uint8, port uint16) (*overlaydv1.ExplainResponse, error) {
+	target, err := h.findTarget(ctx, from, to)
+	if err != nil {
+		return nil, err
 	}
-	dst = dst.Unmap()
+	dst := target.address.Unmap()
 	if dst.IsMulticast() || dst.IsUnspecified() || dst.Is6() && dst.IsLinkLocalUnicast() {
 		return nil, fmt.Errorf("to: explain follows packets to one routable address, and %v is none", dst)
-	} else if dst.IsValid() && from.source.IsValid() && dst.Is4() != from.source.Is4() {
-		return nil, fmt.Errorf("to: %v and %v are of different address families: give two IPv4 or two IPv6 addresses, or the client's name", from.source, dst)
+	}
+	if dst.IsValid() && from.source.IsValid() && dst.Is4() != from.source.Is4() {
+		return nil, fmt.Errorf("to: %v and %v are of different address families: "+
+			"give two IPv4 or two IPv6 addresses, or the client's name", from.source, dst)
 	}
 
-	observer, err := trace.Observe(h.node, h.places(from, to)...)
+	observer, err := trace.Observe(h.node, h.places(from, target.server)...)
 	if err != nil {
 		return nil, err
 	}
 	defer observer.Close()
+	res := &overlaydv1.ExplainResponse{Sent: true, From: h.title(from), To: target.title}
 	r := &run{host: h, observer: observer, from: from, res: res}
 	if dst.IsValid() {
-		err = r.connect(ctx, protocol, netip.AddrPortFrom(dst.WithZone(""), uint16(req.Port)))
+		err = r.connect(ctx, protocol, netip.AddrPortFrom(dst.WithZone(""), port))
 	} else {
-		err = r.unresolved(ctx, req.To, name)
+		err = r.unresolved(ctx, to, target.lookup)
 	}
 	return res, cmp.Or(err, ctx.Err())
+}
+
+// target is what TO means to a client on this host.
+type target struct {
+	title   string
+	address netip.Addr // invalid = TO is a name that does not resolve
+	server  *end       // nil unless TO is the name of a namespace of this host
+	lookup  lookup     // the resolver's answer, if it was asked
+}
+
+// findTarget reads TO as an address, then as a namespace of this host, and then as a name for the client's resolver.
+func (h *host) findTarget(ctx context.Context, from *end, to string) (target, error) {
+	if address, err := netip.ParseAddr(to); err == nil {
+		return target{title: to, address: address}, nil
+	}
+	server, err := h.find(ctx, to, false)
+	if errors.Is(err, errUnknown) {
+		return resolveTarget(ctx, from, to)
+	}
+	if err != nil {
+		return target{}, fmt.Errorf("to: %w", err)
+	}
+	address := server.addressFor(from)
+	if !address.IsValid() {
+		return target{}, fmt.Errorf("to: %s has no address: attach it to a network", server.Name)
+	}
+	return target{title: fmt.Sprintf("%s (%v)", h.title(server), address), address: address, server: server}, nil
+}
+
+// resolveTarget asks the client's resolver for a name. NAMESPACE/SERVICE stands for a Service of Kubernetes.
+func resolveTarget(ctx context.Context, from *end, to string) (target, error) {
+	name := to
+	if namespace, service, ok := strings.Cut(to, "/"); ok {
+		name = service + "." + namespace
+	}
+	if _, ok := dns.IsDomainName(name); !ok {
+		return target{}, fmt.Errorf("to: %s is neither a name nor an address", printable.Quote(to))
+	}
+	answer, err := from.resolve(ctx, name)
+	if err != nil {
+		return target{}, err
+	}
+	t := target{title: to, address: answer.address, lookup: answer}
+	if t.address.IsValid() {
+		t.title += fmt.Sprintf(" (%v)", t.address)
+	}
+	return t, nil
 }
 
 func (h *host) title(e *end) string { return e.name + " on " + h.node }
@@ -127,6 +156,7 @@ func (r *run) try(ctx context.Context, from *end, protocol uint8, to netip.AddrP
 // manyTries times once it has seen two.
 const fewTries, manyTries = 6, 14
 
+// connect tries connections until one has a fault or enough have worked, and reports the last one.
 func (r *run) connect(ctx context.Context, protocol uint8, to netip.AddrPort) error {
 	var working []netip.AddrPort
 	for n := 1; ; n++ {
@@ -140,26 +170,37 @@ func (r *run) connect(ctx context.Context, protocol uint8, to netip.AddrPort) er
 			working = append(working, fate.Request.Dst)
 		}
 		repeated := slices.ContainsFunc(fate.Path, func(s *overlaydv1.Step) bool { return s.Outcome == api.OutcomeWarns })
-		if passes && !repeated && fate.Request.Dst != to && (n < fewTries || len(working) > 1 && n < manyTries) {
+		flawless := passes && !repeated
+		translated := fate.Request.Dst != to
+		wantsMore := n < fewTries || len(working) > 1 && n < manyTries
+		if flawless && translated && wantsMore {
 			continue
 		}
-		if src := p.Flow().Src.Addr(); !src.IsUnspecified() {
-			r.res.From += fmt.Sprintf(" (%v)", src)
-		}
-		if (!passes || repeated) && n > 1 {
+		switch {
+		case !flawless && n > 1:
 			r.step(verdict.Warns(cause.StepSomeBackends, cause.Args{"count": n - 1, "backends": strings.Trim(fmt.Sprint(working), "[]")}))
-		} else if len(working) > 1 {
+		case len(working) > 1:
 			fate.End.Reason = fmt.Sprintf("%d connections reached %d backends", n, len(working))
 		}
-		r.report(ctx, p.Flow(), fate)
-		if !passes || !fate.Arrived {
-			return nil
-		}
-		if r.behindProxy(ctx, p) {
-			return nil
-		}
-		return r.fullSize(ctx, p, fate)
+		return r.finish(ctx, p, fate)
 	}
+}
+
+// finish reports a connection. If that works, it also tests what lies behind a proxy, and full-size packets.
+func (r *run) finish(ctx context.Context, p *trace.Probe, fate trace.Fate) error {
+	if src := p.Flow().Src.Addr(); !src.IsUnspecified() {
+		r.res.From += fmt.Sprintf(" (%v)", src)
+	}
+	works := fate.End.Outcome == api.OutcomePasses && fate.Arrived
+	r.report(ctx, p.Flow(), fate)
+	if !works {
+		return nil
+	}
+	upstreamFails := r.behindProxy(ctx, p)
+	if upstreamFails {
+		return nil
+	}
+	return r.fullSize(ctx, p, fate)
 }
 
 // behindProxy reports whether the server answers each connection with one of its own that fails, and adds the steps of that.
@@ -225,14 +266,25 @@ func (r *run) report(ctx context.Context, test trace.Flow, f trace.Fate) {
 	}
 	r.res.NextHost, r.res.NextCommand = next(test, f.Exit.Datagram)
 	if d := f.Exit.Datagram; d != nil && f.End.Check == "path" && f.End.Node == r.node {
-		if p, err := r.observer.Aim("", header.ProtoICMP, netip.Addr{}, netip.AddrPortFrom(d.To.Addr(), 0)); err == nil {
-			defer p.Close()
-			ctx, cancel := context.WithTimeout(ctx, time.Second)
-			defer cancel()
-			p.Fire()
-			f.End.Reason += map[bool]string{true: "; that host answers ping", false: "; that host does not answer ping either"}[p.Await(ctx).Answered]
-		}
+		f.End.Reason += r.pingHost(ctx, d.To.Addr())
 	}
+}
+
+// pingHost pings another host, and returns the result as a clause for a step's reason. It returns "" if it cannot send.
+func (r *run) pingHost(ctx context.Context, address netip.Addr) string {
+	p, err := r.observer.Aim("", header.ProtoICMP, netip.Addr{}, netip.AddrPortFrom(address, 0))
+	if err != nil {
+		return ""
+	}
+	defer p.Close()
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	p.Fire()
+	fate := p.Await(ctx)
+	if fate.Answered {
+		return "; that host answers ping"
+	}
+	return "; that host does not answer ping either"
 }
 
 // next returns the host to which a packet goes, and the command that follows it there.

@@ -29,34 +29,15 @@ const (
 
 // config returns the text of a file in /etc as the programs in the namespace see it.
 func (e *end) config(name string) string {
-	var roots []string
-	if e.Path != "" {
-		own, mounts := nsfile.Inode(e.Path), nsfile.Inode("/proc/self/ns/mnt")
-		for f := range nsfile.OfProcesses() {
-			if dir := fmt.Sprint("/proc/", f.PID); f.Inode == own && nsfile.Inode(dir+"/ns/mnt") != mounts {
-				roots = append(roots, dir+"/root")
-			}
-		}
-	}
-	read := func(f *os.File, err error) (string, bool) {
+	for _, path := range e.rootDirs() {
+		root, err := os.OpenRoot(path) // a container's links must not lead to the host's files
 		if err != nil {
-			return "", false
+			continue
 		}
-		defer f.Close()
-		if info, err := f.Stat(); err != nil || !info.Mode().IsRegular() {
-			return "", false
-		}
-		b, err := io.ReadAll(io.LimitReader(f, maxFileSize))
-		return string(b), err == nil
-	}
-	const flags = os.O_RDONLY | unix.O_NONBLOCK
-	for _, path := range roots {
-		if root, err := os.OpenRoot(path); err == nil { // a container's links must not lead to the host's files
-			text, ok := read(root.OpenFile("etc/"+name, flags, 0))
-			root.Close()
-			if ok {
-				return text
-			}
+		text, ok := readRegular(root.OpenFile, "etc/"+name)
+		root.Close()
+		if ok {
+			return text
 		}
 	}
 	paths := []string{filepath.Join("/etc/netns", filepath.Base(e.Path), name), filepath.Join("/etc", name)}
@@ -64,11 +45,40 @@ func (e *end) config(name string) string {
 		paths = []string{filepath.Join(filepath.Dir(e.resolvConf), name)}
 	}
 	for _, path := range paths {
-		if text, ok := read(os.OpenFile(path, flags, 0)); ok {
+		if text, ok := readRegular(os.OpenFile, path); ok {
 			return text
 		}
 	}
 	return ""
+}
+
+// rootDirs returns the root directories of the processes in the namespace that have other mounts than this process.
+func (e *end) rootDirs() (roots []string) {
+	if e.Path == "" {
+		return nil
+	}
+	network, ownMounts := nsfile.Inode(e.Path), nsfile.Inode("/proc/self/ns/mnt")
+	for f := range nsfile.OfProcesses() {
+		dir := fmt.Sprint("/proc/", f.PID)
+		if f.Inode == network && nsfile.Inode(dir+"/ns/mnt") != ownMounts {
+			roots = append(roots, dir+"/root")
+		}
+	}
+	return roots
+}
+
+// readRegular reads up to maxFileSize bytes of a regular file. A container may have put a FIFO in its place, so opening must not block.
+func readRegular(open func(string, int, os.FileMode) (*os.File, error), path string) (text string, ok bool) {
+	f, err := open(path, os.O_RDONLY|unix.O_NONBLOCK, 0)
+	if err != nil {
+		return "", false
+	}
+	defer f.Close()
+	if info, err := f.Stat(); err != nil || !info.Mode().IsRegular() {
+		return "", false
+	}
+	b, err := io.ReadAll(io.LimitReader(f, maxFileSize))
+	return string(b), err == nil
 }
 
 func (e *end) resolver() *dns.ClientConfig {
@@ -87,20 +97,15 @@ func (e *end) mayBeIn(namespace string) bool {
 
 // lookup is the result of resolving a name.
 type lookup struct {
-	address netip.Addr // invalid if that failed
-	server  netip.Addr // that answered, or else the first one; invalid for /etc/hosts and if there is none
-	code    string     // of its last answer; "" = no server answered
+	address netip.Addr // invalid if the name did not resolve
+	server  netip.Addr // the name server that answered, or else the first one; invalid for /etc/hosts and if there is none
+	code    string     // the response code of its last answer; "" = no server answered
 }
 
 // resolve looks a name up as a program in the namespace would.
 func (e *end) resolve(ctx context.Context, name string) (l lookup, err error) {
-	for line := range strings.Lines(e.config("hosts")) {
-		line, _, _ = strings.Cut(line, "#")
-		if f := strings.Fields(line); len(f) > 1 && slices.Contains(f[1:], name) {
-			if a, err := netip.ParseAddr(f[0]); err == nil && (!e.source.IsValid() || a.Is4() == e.source.Is4()) {
-				return lookup{address: a.WithZone("")}, nil
-			}
-		}
+	if a := e.fromHostsFile(name); a.IsValid() {
+		return lookup{address: a}, nil
 	}
 	ns, err := link.OpenNamespace(cmp.Or(e.Path, "/proc/self/ns/net"))
 	if err != nil {
@@ -109,23 +114,46 @@ func (e *end) resolve(ctx context.Context, name string) (l lookup, err error) {
 	defer ns.Close()
 	c := e.resolver()
 	err = ns.Do(func() error {
-		for _, text := range c.Servers[:min(len(c.Servers), maxServers)] {
-			server, err := netip.ParseAddr(text)
-			if err != nil {
-				continue
-			}
-			names := c.NameList(name)
-			got := e.ask(ctx, server.WithZone(""), names[max(0, len(names)-maxNames):])
-			if !l.server.IsValid() || got.code != "" {
-				l = got
-			}
-			if got.address.IsValid() || got.code == dns.RcodeToString[dns.RcodeNameError] {
-				break
-			}
-		}
+		l = e.askServers(ctx, c, name)
 		return nil
 	})
 	return l, err
+}
+
+// fromHostsFile returns the first address of a name in /etc/hosts that fits the client's source address. The result may be invalid.
+func (e *end) fromHostsFile(name string) netip.Addr {
+	for line := range strings.Lines(e.config("hosts")) {
+		line, _, _ = strings.Cut(line, "#")
+		fields := strings.Fields(line)
+		if len(fields) < 2 || !slices.Contains(fields[1:], name) {
+			continue
+		}
+		a, err := netip.ParseAddr(fields[0])
+		if err == nil && (!e.source.IsValid() || a.Is4() == e.source.Is4()) {
+			return a.WithZone("")
+		}
+	}
+	return netip.Addr{}
+}
+
+// askServers asks the name servers in turn, until one has an address or says that the name does not exist. It returns the last
+// answer, or the first server if all are silent. It acts in the namespace of the calling thread.
+func (e *end) askServers(ctx context.Context, c *dns.ClientConfig, name string) (l lookup) {
+	for _, text := range c.Servers[:min(len(c.Servers), maxServers)] {
+		server, err := netip.ParseAddr(text)
+		if err != nil {
+			continue
+		}
+		names := c.NameList(name)
+		got := e.ask(ctx, server.WithZone(""), names[max(0, len(names)-maxNames):])
+		if !l.server.IsValid() || got.code != "" {
+			l = got
+		}
+		if got.address.IsValid() || got.code == dns.RcodeToString[dns.RcodeNameError] {
+			break
+		}
+	}
+	return l
 }
 
 func (e *end) ask(ctx context.Context, server netip.Addr, names []string) lookup {

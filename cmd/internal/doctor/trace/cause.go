@@ -15,7 +15,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/merge"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/firewall"
 	"github.com/overlayd/overlayd/internal/fix"
@@ -51,7 +51,10 @@ func (s *scene) drops(id cause.ID, args cause.Args) *overlaydv1.Step {
 
 // cause returns the step at which the packet is lost, or nil if the scene has no fault.
 func (s *scene) cause() *overlaydv1.Step {
-	for _, suspect := range []func() *overlaydv1.Step{s.inVeth, s.inBridge, s.inTunnel, s.onEntry, s.inFirewall, s.inRouting, s.atSocket, s.onExit, s.byKernel} {
+	suspects := []func() *overlaydv1.Step{
+		s.inVeth, s.inBridge, s.inTunnel, s.onEntry, s.inFirewall, s.inRouting, s.atSocket, s.onExit, s.byKernel,
+	}
+	for _, suspect := range suspects {
 		if step := suspect(); step != nil {
 			return step
 		}
@@ -61,7 +64,7 @@ func (s *scene) cause() *overlaydv1.Step {
 
 // dead returns the step for a device that passes nothing, or nil.
 func (s *scene) dead(d *device) *overlaydv1.Step {
-	if d == nil || d.up && d.carrier || d.up && d.kind == "loopback" {
+	if d == nil || d.up && (d.carrier || d.kind == "loopback") {
 		return nil
 	}
 	if d.up && d.peer != nil && !d.peer.up {
@@ -102,7 +105,9 @@ func (s *scene) inVeth() *overlaydv1.Step {
 // beyondVeth returns the step for a packet that the far end of the host's uplink refuses, or nil. If that is a veth, the kernel
 // reports the drop for the near end.
 func (s *scene) beyondVeth() *overlaydv1.Step {
-	if !s.seen.leaves() || !s.place.isHost() || s.seen.device.kind != "veth" || s.drop == nil || !strings.Contains(s.drop.Function, "dev_forward_skb") {
+	leavesByVeth := s.seen.leaves() && s.place.isHost() && s.seen.device.kind == "veth"
+	refused := s.drop != nil && strings.Contains(s.drop.Function, "dev_forward_skb")
+	if !leavesByVeth || !refused {
 		return nil
 	}
 	step := s.drops(cause.StepBeyondVeth, cause.Args{"device": s.seen.device.name, "mtu": s.seen.device.mtu})
@@ -206,9 +211,10 @@ func (s *scene) onEntry() *overlaydv1.Step {
 	if s.stack == nil || s.stack.in == nil || s.bridge != nil {
 		return nil
 	}
+	routable := func(p netip.Prefix) bool { return !p.Addr().IsLinkLocalUnicast() }
 	switch in := s.stack.in; {
 	case s.seen.addressed || !in.ethernet || !s.fits("OTHERHOST"):
-	case len(slices.DeleteFunc(slices.Clone(in.addresses), func(p netip.Prefix) bool { return p.Addr().IsLinkLocalUnicast() })) == 0 && !s.stack.route.local:
+	case !slices.ContainsFunc(in.addresses, routable) && !s.stack.route.local:
 		return s.drops(cause.StepNoBridge, cause.Args{"device": in.name})
 	case s.packet.outer.valid():
 	case s.flow.Protocol != protoNeighbor:
@@ -235,20 +241,28 @@ func (s *scene) rule(r firewall.Result, bridge *device) *overlaydv1.Step {
 
 func (s *scene) inFirewall() *overlaydv1.Step {
 	k := s.stack
-	switch {
-	case k == nil:
-	case s.because("NETFILTER_DROP") && k.tableFull && s.drop.Conn == kerneldrops.ConnNone && !strings.Contains(s.drop.Function, "_do_"): // as in nft_do_chain
-		return s.drops(cause.StepConntrackFull, nil)
-	case s.because("NETFILTER_DROP") && (k.rules.Dropped || k.rules.Unsure):
-		return s.rule(k.rules, nil)
-	case s.because("NETFILTER_DROP") && s.flow.Protocol == protoNeighbor:
-		return s.drops(cause.StepARPRule, nil)
-	case s.because("NETFILTER_DROP"):
-		return s.drops(cause.StepUnknownRule, nil)
-	case k.rules.Dropped && s.fits() && (s.drop != nil || !s.traced) && k.noRoute == nil && (k.in == nil || k.route.local || k.forwards):
-		return s.rule(k.rules, nil)
+	if k == nil {
+		return nil
 	}
-	return nil
+	if !s.because("NETFILTER_DROP") {
+		// The kernel does not blame the firewall, so a rule counts only if the evidence allows it and routing has no fault.
+		plausible := s.fits() && (s.drop != nil || !s.traced)
+		routed := k.noRoute == nil && (k.in == nil || k.route.local || k.forwards)
+		if k.rules.Dropped && plausible && routed {
+			return s.rule(k.rules, nil)
+		}
+		return nil
+	}
+	byRule := strings.Contains(s.drop.Function, "_do_") // as in nft_do_chain
+	switch {
+	case k.tableFull && s.drop.Conn == kerneldrops.ConnNone && !byRule:
+		return s.drops(cause.StepConntrackFull, nil)
+	case k.rules.Dropped || k.rules.Unsure:
+		return s.rule(k.rules, nil)
+	case s.flow.Protocol == protoNeighbor:
+		return s.drops(cause.StepARPRule, nil)
+	}
+	return s.drops(cause.StepUnknownRule, nil)
 }
 
 func (s *scene) inRouting() *overlaydv1.Step {
@@ -258,7 +272,9 @@ func (s *scene) inRouting() *overlaydv1.Step {
 	}
 	src, dst := s.flow.Src.Addr(), k.after.Dst.Addr()
 	switch {
-	case errors.Is(s.failed, unix.EADDRINUSE), errors.Is(s.failed, unix.EADDRNOTAVAIL) && s.place.owner(src) != nil, errors.Is(s.failed, unix.EAGAIN):
+	case errors.Is(s.failed, unix.EADDRINUSE),
+		errors.Is(s.failed, unix.EADDRNOTAVAIL) && s.place.owner(src) != nil,
+		errors.Is(s.failed, unix.EAGAIN):
 		widen := verdict.Sysctl("net.ipv4.ip_local_port_range", "10240 65535", s.place.command)
 		return s.drops(cause.StepNoSourcePort, cause.Args{"widen": widen})
 	case k.in != nil && (k.rpFilter && s.fits("IP_RPFILTER") || s.because("IP_RPFILTER")):
@@ -332,7 +348,11 @@ func (s *scene) atSocket() *overlaydv1.Step {
 	}
 	p := s.filtered()
 	p.In, p.Dst, p.DstPort = k.in.name, k.after.Dst.Addr(), k.after.Dst.Port()
-	step := verdict.Unheard(map[bool]string{true: HostName, false: "the container"}[s.place.isHost()], p, k.listeners)
+	receiver := "the container"
+	if s.place.isHost() {
+		receiver = HostName
+	}
+	step := verdict.Unheard(receiver, p, k.listeners)
 	return verdict.Redirected(step, s.flow.Dst, k.after.Dst, k.dnat, s.place.command)
 }
 
@@ -361,7 +381,8 @@ func (s *scene) atVTEP() *overlaydv1.Step {
 		return s.drops(cause.StepTunnelDown, cause.Args{"device": match.Name, "port": port, "other": true})
 	case !k.listens:
 		return s.drops(cause.StepVXLANPort, args)
-	case match == nil && (s.drop != nil || !s.traced && slices.ContainsFunc(k.vxlans, func(d vxlans.Device) bool { return d.Port == port })):
+	case match == nil && s.drop != nil,
+		match == nil && !s.traced && slices.ContainsFunc(k.vxlans, func(d vxlans.Device) bool { return d.Port == port }):
 		return s.drops(cause.StepVNI, args)
 	}
 	return nil
@@ -405,7 +426,10 @@ func (s *scene) encrypted() bool {
 // waits reports whether the packet is lost because its next hop is not resolved.
 func (s *scene) waits() bool {
 	k := s.stack
-	return k != nil && !k.route.local && k.route.out != nil && (k.unresolved && s.fits("NEIGH_QUEUEFULL") || s.because("NEIGH_FAILED"))
+	if k == nil || k.route.local || k.route.out == nil {
+		return false
+	}
+	return k.unresolved && s.fits("NEIGH_QUEUEFULL") || s.because("NEIGH_FAILED")
 }
 
 // byKernel words a drop that no fault in the scene accounts for.

@@ -8,7 +8,7 @@
 //   - probe.go, size.go, inject.go: sending a test packet, a full-size one, and one that seems to come from another host
 //   - fate.go, exit.go, gateway.go, path.go: from the evidence to steps
 //   - routing.go: the route, table and rule that a packet takes
-//   - survey.go, scene.go: reading the state at the last place; cause.go judges it, and is pure
+//   - survey.go, scene.go, stack.go: reading the state at the last place; cause.go judges it, and is pure
 //
 // Everything that it creates belongs to a file descriptor. An Observer and its tracks are for one goroutine, and no goroutine
 // outlives a call. The package must not import the daemon.

@@ -8,7 +8,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/firewall"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
@@ -143,7 +143,10 @@ func (t *Track) remote(from *sighting, s *overlaydv1.Step) *overlaydv1.Step {
 // reported ends the fate with an ICMP error that came from elsewhere about a packet, if there is one.
 func (t *Track) reported(f *Fate, sent *sighting) bool {
 	i := slices.IndexFunc(t.sightings, func(s sighting) bool {
-		return s.role == report && !s.out && s.complaint() != tooBig && (s.quoted.Flow == sent.Flow || sent.outer.valid() && s.quoted.handled() == sent.outer)
+		if s.role != report || s.out || s.complaint() == tooBig {
+			return false
+		}
+		return s.quoted.Flow == sent.Flow || sent.outer.valid() && s.quoted.handled() == sent.outer
 	})
 	if i < 0 {
 		return false

@@ -10,7 +10,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/kerneldrops"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/firewall"
@@ -159,9 +159,11 @@ func (t *Track) judgeDelivery(f *Fate, there leg) {
 	case len(t.leg(refusal, Flow{})) > 0:
 		f.Located, f.End = true, t.at(place.Name, s.drops(cause.StepReset, nil))
 	case !expectsReply(t.flow) && s.traced:
-		f.Arrived, f.End = true, t.at(place.Name, verdict.Passes("deliver", "gets it", fmt.Sprintf("a socket on port %d took it", last.Dst.Port())))
+		f.Arrived = true
+		f.End = t.at(place.Name, verdict.Passes("deliver", "gets it", fmt.Sprintf("a socket on port %d took it", last.Dst.Port())))
 	case !expectsReply(t.flow):
-		f.End = t.at(place.Name, verdict.Passes("deliver", "has it on "+last.device.name, fmt.Sprintf("a program listens on port %d", last.Dst.Port())))
+		reason := fmt.Sprintf("a program listens on port %d", last.Dst.Port())
+		f.End = t.at(place.Name, verdict.Passes("deliver", "has it on "+last.device.name, reason))
 		f.Unchecked = append(f.Unchecked, fmt.Sprintf("drops between that device and the socket (%v)", t.observer.blind))
 	default:
 		if start := t.surveyStart(place, back, last.reverse(), nil); last.role == request && start.cause() != nil {
@@ -209,7 +211,8 @@ func (t *Track) judgeReturn(f *Fate, there, back leg) {
 	tunneled, onHost := came != nil && came.outer.valid(), last.device.place.isHost()
 	switch {
 	case len(t.leg(handshake, Flow{}))+len(t.leg(abort, Flow{})) > 0:
-		f.Answered, f.End = true, t.at("path to "+to.String(), verdict.Passes("answer", "the client gets the reply", "its next packet has come back"))
+		f.Answered = true
+		f.End = t.at("path to "+to.String(), verdict.Passes("answer", "the client gets the reply", "its next packet has come back"))
 	case wrong != nil && onHost:
 		f.Located, f.End = true, wrong
 	case tunneled && onHost && !last.outer.valid() && last.device.kind != "tuntap":
@@ -275,8 +278,9 @@ func (t *Track) follow(f *Fate, l leg, depth int) {
 // blame ends the fate at a scene.
 func (t *Track) blame(f *Fate, s *scene, depth int) {
 	if s.via != nil {
-		f.Path = append(f.Path, t.at(s.via.place.Name, verdict.Passes("tunnel", fmt.Sprintf("encapsulates %v for the VTEP %v", s.role, s.flow.Dst.Addr()),
-			fmt.Sprintf("the FDB of %s has that VTEP for %v", s.via.name, s.packet.dstMAC))))
+		decision := fmt.Sprintf("encapsulates %v for the VTEP %v", s.role, s.flow.Dst.Addr())
+		reason := fmt.Sprintf("the FDB of %s has that VTEP for %v", s.via.name, s.packet.dstMAC)
+		f.Path = append(f.Path, t.at(s.via.place.Name, verdict.Passes("tunnel", decision, reason)))
 	}
 	step := cmp.Or(t.misrouted(s), s.cause())
 	if blind := *s; step == nil { // the packet is lost, so its drop may have been missed
@@ -315,7 +319,8 @@ func (t *Track) blame(f *Fate, s *scene, depth int) {
 func (t *Track) resolve(f *Fate, s *scene, depth int) bool {
 	hop, out := s.stack.nextHop(), s.stack.route.out
 	i := slices.IndexFunc(t.sightings, func(o sighting) bool {
-		return o.role == question && o.out && o.device == out && o.Dst.Addr() == hop && !o.outer.valid()
+		asksForHop := o.role == question && o.Dst.Addr() == hop
+		return asksForHop && o.out && o.device == out && !o.outer.valid()
 	})
 	if i < 0 {
 		return false
@@ -338,7 +343,7 @@ func (t *Track) resolve(f *Fate, s *scene, depth int) bool {
 	t.follow(&followed, there, depth+1)
 	// Whoever gets a request for another's address is right to ignore it. The sender's route has led it there.
 	last := there.last()
-	bystander := len(back) == 0 && !last.out && !last.outer.valid() && last.device.bridge == nil && !last.delivers()
+	bystander := len(back) == 0 && last.entersStack() && !last.delivers()
 	if verdict.Is(followed.End, cause.StepNobodyThere) || bystander && !followed.Located {
 		return false
 	}

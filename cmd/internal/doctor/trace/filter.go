@@ -36,7 +36,13 @@ func filter(tcpPorts, serverPorts, udpPorts []uint16) []bpf.Instruction {
 	// next takes the type of the next header from a field, and moves X to that header.
 	next := func(offset uint32, size int, length uint32) {
 		load(offset, size)
-		emit(bpf.StoreScratch{Src: bpf.RegA}, bpf.TXA{}, bpf.ALUOpConstant{Op: bpf.ALUOpAdd, Val: length}, bpf.TAX{}, bpf.LoadScratch{Dst: bpf.RegA})
+		emit(
+			bpf.StoreScratch{Src: bpf.RegA},
+			bpf.TXA{},
+			bpf.ALUOpConstant{Op: bpf.ALUOpAdd, Val: length},
+			bpf.TAX{},
+			bpf.LoadScratch{Dst: bpf.RegA},
+		)
 	}
 	among := func(offset uint32, ports []uint16) {
 		load(offset, 2)

@@ -14,7 +14,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/checksum"
 	"github.com/overlayd/overlayd/dataplane/header"
@@ -142,7 +142,11 @@ func ipPacket(f Flow, payload []byte, size int) []byte {
 
 // sendRaw sends an IP packet as it is. It keeps the client's VTEP as the source, because a VXLAN device may learn that address.
 func sendRaw(to netip.Addr, b []byte) error {
-	fd, err := unix.Socket(map[bool]int{true: unix.AF_INET, false: unix.AF_INET6}[to.Is4()], unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.IPPROTO_RAW)
+	family := unix.AF_INET6
+	if to.Is4() {
+		family = unix.AF_INET
+	}
+	fd, err := unix.Socket(family, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.IPPROTO_RAW)
 	if err != nil {
 		return fmt.Errorf("open a raw socket: %w", err)
 	}

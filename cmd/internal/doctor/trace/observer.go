@@ -67,7 +67,11 @@ func (o *Observer) add(p *Place) error {
 		o.sockets = append(o.sockets, unix.PollFd{Fd: int32(fd), Events: unix.POLLIN})
 		_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, 4<<20) // an overrun is reported
 		all := binary.NativeEndian.Uint16(be.AppendUint16(nil, unix.ETH_P_ALL))
-		return errors.Join(attach(fd, filter(nil, nil, nil)), unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_TIMESTAMPNS_NEW, 1), unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: all}))
+		return errors.Join(
+			attach(fd, filter(nil, nil, nil)),
+			unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_TIMESTAMPNS_NEW, 1),
+			unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: all}),
+		)
 	})
 }
 

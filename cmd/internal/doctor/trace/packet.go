@@ -105,67 +105,105 @@ func portless(b []byte) netip.AddrPort {
 
 // parseIP reads a packet that may be truncated after the first 8 bytes of its payload, as in an ICMP error.
 func parseIP(b []byte, depth int) (p packet, ok bool) {
-	var id, body []byte
-	switch {
-	case depth > maxDepth:
-	case len(b) >= header.IPv4MinLen && b[0]>>4 == 4 && be.Uint16(b[6:])&0x1fff == 0:
-		p.Flow, p.size, p.ttl = Flow{b[9], portless(b[12:16]), portless(b[16:20])}, int(be.Uint16(b[2:])), b[8]
-		id, body = b[4:6], b[min(4*int(b[0]&0xf), len(b)):]
-	case len(b) >= header.IPv6Len && b[0]>>4 == 6:
-		p.Flow, p.size, p.ttl = Flow{b[6], portless(b[8:24]), portless(b[24:40])}, header.IPv6Len+int(be.Uint16(b[4:])), b[7]
-		id, body = b[1:4], b[header.IPv6Len:]
+	if depth > maxDepth {
+		return p, false
 	}
+	id, body := p.readIPHeader(b)
 	if len(body) < header.UDPLen {
 		return p, false
 	}
-	ports := func(src, dst uint16) {
-		p.Src, p.Dst = netip.AddrPortFrom(p.Src.Addr(), src), netip.AddrPortFrom(p.Dst.Addr(), dst)
-	}
-	// The end of a short frame may be padding.
-	payload := body[header.UDPLen:][:max(0, min(p.size-(len(b)-len(body)), len(body), 2*header.UDPLen)-header.UDPLen)]
+	// Up to 8 bytes after the UDP or ICMP header go into the token. The end of a short frame may be padding, which must not.
+	const sampleLen = 8
+	headerLen := len(b) - len(body)
+	payloadLen := max(0, min(p.size-headerLen, len(body))-header.UDPLen)
+	sample := body[header.UDPLen:][:min(payloadLen, sampleLen)]
+
 	switch p.Protocol {
 	case header.ProtoTCP:
-		ports(be.Uint16(body), be.Uint16(body[2:]))
+		p.setPorts(be.Uint16(body), be.Uint16(body[2:]))
 		p.readTCP(body)
+		return p, true
 	case header.ProtoUDP:
-		ports(be.Uint16(body), be.Uint16(body[2:]))
-		if vxlan := body[header.UDPLen:]; len(vxlan) > header.VXLANLen && header.VXLAN(vxlan).ValidVNI() {
-			if inner, ok := parseFrame(vxlan[header.VXLANLen:], depth+1); ok {
-				inner.outer, inner.vni = p.Flow, be.Uint32(vxlan[4:])>>8
-				return inner, true
-			}
+		p.setPorts(be.Uint16(body), be.Uint16(body[2:]))
+		if inner, ok := parseVXLAN(body[header.UDPLen:], depth); ok {
+			inner.outer = p.Flow
+			return inner, true
 		}
 		const isResponse = 0x80 // the QR bit of DNS
-		p.query = len(payload) > 2 && be.Uint16(payload) == queryID && payload[2]&isResponse == 0
-		p.token = digest(id, body[4:6], payload)
+		p.query = len(sample) > 2 && be.Uint16(sample) == queryID && sample[2]&isResponse == 0
+		udpLength := body[4:6]
+		p.token = digest(id, udpLength, sample)
+		return p, true
 	case unix.IPPROTO_IPIP:
 		inner, ok := parseIP(body, depth+1)
 		inner.outer = p.Flow
 		return inner, ok
 	case header.ProtoICMP, header.ProtoICMPv6:
-		six := p.Protocol == header.ProtoICMPv6
-		switch t := body[0]; {
-		case !six && t == header.ICMPEcho, six && t == header.ICMPv6Echo:
-			ports(be.Uint16(body[4:]), 0)
-			p.Protocol, p.token = header.ProtoICMP, digest(body[6:8], payload)
-		case !six && t == header.ICMPEchoReply, six && t == header.ICMPv6EchoReply:
-			ports(0, be.Uint16(body[4:]))
-			p.Protocol, p.kind = header.ProtoICMP, answering
-		case six && t == solicitation && len(body) >= 24:
-			p.Protocol, p.Dst = protoNeighbor, portless(body[8:24])
-		case six && t == solicitation+1 && len(body) >= 24:
-			p.Protocol, p.Src, p.kind = protoNeighbor, portless(body[8:24]), answering
-		case !six && (t == unreachable4 || t == expired4), six && t <= expired6:
-			quoted, ok := parseIP(body[header.ICMPLen:], depth+1)
-			p.Protocol, p.kind, p.icmpType, p.icmpCode, p.quoted = header.ProtoICMP, reporting, t, body[1], &quoted
-			return p, ok
-		default:
-			return p, false
-		}
-	default:
-		return p, false
+		ok = p.readICMP(body, sample, depth)
+		return p, ok
 	}
-	return p, true
+	return p, false
+}
+
+// readIPHeader returns the IPv4 ID or the IPv6 flow label, and the bytes after the header. Both are nil if b is no IP packet, or an
+// IPv4 fragment other than the first.
+func (p *packet) readIPHeader(b []byte) (id, body []byte) {
+	const fragmentOffset = 0x1fff
+	switch {
+	case len(b) >= header.IPv4MinLen && b[0]>>4 == 4 && be.Uint16(b[6:])&fragmentOffset == 0:
+		p.Flow = Flow{Protocol: b[9], Src: portless(b[12:16]), Dst: portless(b[16:20])}
+		p.size, p.ttl = int(be.Uint16(b[2:])), b[8]
+		headerLen := 4 * int(b[0]&0xf)
+		return b[4:6], b[min(headerLen, len(b)):]
+	case len(b) >= header.IPv6Len && b[0]>>4 == 6:
+		p.Flow = Flow{Protocol: b[6], Src: portless(b[8:24]), Dst: portless(b[24:40])}
+		p.size, p.ttl = header.IPv6Len+int(be.Uint16(b[4:])), b[7]
+		return b[1:4], b[header.IPv6Len:]
+	}
+	return nil, nil
+}
+
+func (p *packet) setPorts(src, dst uint16) {
+	p.Src = netip.AddrPortFrom(p.Src.Addr(), src)
+	p.Dst = netip.AddrPortFrom(p.Dst.Addr(), dst)
+}
+
+// parseVXLAN reads the inner packet of a UDP payload, if that looks like VXLAN.
+func parseVXLAN(b []byte, depth int) (inner packet, ok bool) {
+	if len(b) <= header.VXLANLen || !header.VXLAN(b).ValidVNI() {
+		return inner, false
+	}
+	inner, ok = parseFrame(b[header.VXLANLen:], depth+1)
+	inner.vni = be.Uint32(b[4:]) >> 8
+	return inner, ok
+}
+
+// readICMP reads a ping, neighbour discovery or an error, of either family. It reports false for any other message.
+func (p *packet) readICMP(b, sample []byte, depth int) bool {
+	const advertisement, targetEnd = solicitation + 1, 24
+	six := p.Protocol == header.ProtoICMPv6
+	switch t := b[0]; {
+	case !six && t == header.ICMPEcho, six && t == header.ICMPv6Echo:
+		p.setPorts(be.Uint16(b[4:]), 0)
+		sequence := b[6:8]
+		p.Protocol, p.token = header.ProtoICMP, digest(sequence, sample)
+	case !six && t == header.ICMPEchoReply, six && t == header.ICMPv6EchoReply:
+		p.setPorts(0, be.Uint16(b[4:]))
+		p.Protocol, p.kind = header.ProtoICMP, answering
+	case six && t == solicitation && len(b) >= targetEnd:
+		p.Protocol, p.Dst = protoNeighbor, portless(b[8:targetEnd])
+	case six && t == advertisement && len(b) >= targetEnd:
+		p.Protocol, p.kind = protoNeighbor, answering
+		p.Src = portless(b[8:targetEnd])
+	case !six && (t == unreachable4 || t == expired4), six && t <= expired6:
+		quoted, ok := parseIP(b[header.ICMPLen:], depth+1)
+		p.Protocol, p.kind = header.ProtoICMP, reporting
+		p.icmpType, p.icmpCode, p.quoted = t, b[1], &quoted
+		return ok
+	default:
+		return false
+	}
+	return true
 }
 
 // Types of ICMP (RFC 792) and ICMPv6 (RFC 4443, RFC 4861).

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
@@ -21,6 +21,7 @@ func (t *Track) path(l leg) (steps []*overlaydv1.Step) {
 	var entry, previous *sighting // into the present place, and of the last step
 	for i, s := range l {
 		name := s.device.name
+		sentInTunnel := previous != nil && previous.outer.valid() && previous.out
 		switch {
 		case i == 0 && !s.out && s.outer.valid():
 			add(s, "arrive", "receives %s on %s, %s", what, name, s.tunnel())
@@ -34,7 +35,7 @@ func (t *Track) path(l leg) (steps []*overlaydv1.Step) {
 			continue
 		case s.device.kind == "bridge" && i+1 < len(l):
 			continue
-		case s.outer.valid() && previous != nil && previous.outer.valid() && previous.out && previous.outer.Dst == s.outer.Dst: // the lower device of a bond or VLAN
+		case sentInTunnel && previous.outer.Dst == s.outer.Dst: // the lower device of a bond or VLAN
 			continue
 		case s.outer.valid():
 			add(s, "tunnel", "sends %s by %s, %s", what, name, s.tunnel())

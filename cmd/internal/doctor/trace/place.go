@@ -103,8 +103,17 @@ func (p *Place) list() error {
 	for _, l := range links {
 		a := l.Attrs()
 		d := &device{
-			place: p, index: a.Index, name: a.Name, kind: l.Type(), up: a.RawFlags&unix.IFF_UP != 0, carrier: a.RawFlags&unix.IFF_LOWER_UP != 0,
-			ethernet: a.EncapType == "ether", xdp: a.Xdp != nil && a.Xdp.Attached, mtu: a.MTU, peerIndex: a.ParentIndex, peerNamespace: a.NetNsID,
+			place:         p,
+			index:         a.Index,
+			name:          a.Name,
+			kind:          l.Type(),
+			up:            a.RawFlags&unix.IFF_UP != 0,
+			carrier:       a.RawFlags&unix.IFF_LOWER_UP != 0,
+			ethernet:      a.EncapType == "ether",
+			xdp:           a.Xdp != nil && a.Xdp.Attached,
+			mtu:           a.MTU,
+			peerIndex:     a.ParentIndex,
+			peerNamespace: a.NetNsID,
 		}
 		copy(d.mac[:], a.HardwareAddr)
 		if a.RawFlags&unix.IFF_LOOPBACK != 0 {
@@ -142,8 +151,9 @@ func (p *Place) sorted() []*device {
 
 // owner returns the device that has an address, or nil.
 func (p *Place) owner(a netip.Addr) *device {
+	covers := func(own netip.Prefix) bool { return own.Addr() == a || own.Addr().IsLoopback() && own.Contains(a) }
 	for _, d := range p.sorted() {
-		if slices.ContainsFunc(d.addresses, func(own netip.Prefix) bool { return own.Addr() == a || own.Addr().IsLoopback() && own.Contains(a) }) {
+		if slices.ContainsFunc(d.addresses, covers) {
 			return d
 		}
 	}
@@ -163,12 +173,20 @@ func pairVeths(places []*Place) {
 	for key, all := range ends {
 		for _, d := range all {
 			for _, other := range ends[[2]int{key[1], key[0]}] {
-				if d.peer == nil && other != d && (other.place == d.place && d.peerNamespace < 0 || d.peerNamespace >= 0 && d.place.idOf(other.place) == d.peerNamespace) {
+				if d.peer == nil && other != d && d.leadsTo(other.place) {
 					d.peer, other.peer = other, d
 				}
 			}
 		}
 	}
+}
+
+// leadsTo reports whether the other end of a veth is in a place.
+func (d *device) leadsTo(p *Place) bool {
+	if d.peerNamespace < 0 { // both ends are in one namespace
+		return p == d.place
+	}
+	return d.place.idOf(p) == d.peerNamespace
 }
 
 // idOf returns the number by which p knows another namespace, or -1.

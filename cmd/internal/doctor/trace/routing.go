@@ -15,7 +15,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	routes "github.com/overlayd/overlayd/internal/route"
 )
 
@@ -159,10 +159,15 @@ func prefixOf(n *net.IPNet) netip.Prefix {
 // selecting returns the first rule that sends a packet without a mark to a table, or nil. It ignores ports.
 func selecting(rules []netlink.Rule, table int, src, dst netip.Addr, in string) *netlink.Rule {
 	covers := func(n *net.IPNet, a netip.Addr) bool { return n == nil || prefixOf(n).Contains(a) }
-	if i := slices.IndexFunc(rules, func(r netlink.Rule) bool {
-		return r.Table == table && r.Invert != (covers(r.Src, src) && covers(r.Dst, dst) && r.Mark == 0 && (r.IifName == "" || r.IifName == in))
-	}); i >= 0 {
-		return &rules[i]
+	for i, r := range rules {
+		if r.Table != table {
+			continue
+		}
+		matchesDevice := r.IifName == "" || r.IifName == in
+		matches := covers(r.Src, src) && covers(r.Dst, dst) && r.Mark == 0 && matchesDevice
+		if matches != r.Invert {
+			return &rules[i]
+		}
 	}
 	return nil
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/binary"
-	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -34,7 +33,7 @@ type scene struct {
 	flow    Flow              // as the kernel handles it here: the outer one in a tunnel
 	seen    *sighting         // nil = it was not seen in this place
 	drop    *kerneldrops.Drop // nil = the kernel reported none
-	failed  error             // of the socket that sends it
+	failed  error             // the error of the socket that sends it
 	traced  bool              // the kernel's drops were read
 	via     *device           // the VXLAN device that has encapsulated it, if it was not seen since
 	tunnels []*device         // the watched VXLAN devices that have its VNI
@@ -57,22 +56,23 @@ type stackScene struct {
 
 	forwards   bool
 	onlyHere   bool    // forwarding is on for the namespace, so only the device can have it off
-	rpFilter   bool    // would drop it
-	back       *device // of the route to the source; nil = none
-	tableFull  bool    // of conntrack
+	rpFilter   bool    // the reverse path filter would drop it
+	back       *device // the device of the route to the source; nil = none
+	tableFull  bool    // the conntrack table is full
 	ipsec      bool    // a policy covers it
 	unresolved bool    // the next hop has no usable neighbour entry
 
 	listens   bool
 	listeners []holders.Listener
-	vxlans    []vxlans.Device // whose sockets are here
+	vxlans    []vxlans.Device // the VXLAN devices whose sockets are in this namespace
 }
 
 // bridgeScene is what a bridge does with the frame.
 type bridgeScene struct {
 	device  *device
-	in, out *device // ports; nil = the bridge itself, and none that is known
-	hairpin bool    // of in
+	in      *device // the input port; nil = the bridge itself sends the frame
+	out     *device // the output port; nil = the FDB has none
+	hairpin bool    // the input port is in hairpin mode
 	apart   bool    // both ports are isolated
 	rules   firewall.Result
 }
@@ -133,8 +133,13 @@ func askRoute(f Flow, in *device, mark, flags uint32) (r route, err error) {
 	}
 	got := nl.DeserializeRtMsg(answers[0])
 	kind := got.Type
-	if errno, ok := map[uint8]error{unix.RTN_UNREACHABLE: unix.EHOSTUNREACH, unix.RTN_PROHIBIT: unix.EACCES, unix.RTN_BLACKHOLE: unix.EINVAL}[kind]; ok {
-		return r, errno
+	switch kind {
+	case unix.RTN_UNREACHABLE:
+		return r, unix.EHOSTUNREACH
+	case unix.RTN_PROHIBIT:
+		return r, unix.EACCES
+	case unix.RTN_BLACKHOLE:
+		return r, unix.EINVAL
 	}
 	attrs, err := nl.ParseRouteAttr(answers[0][unix.SizeofRtMsg:])
 	for _, a := range attrs {
@@ -170,102 +175,6 @@ func nameOf(d *device) string {
 	return d.name
 }
 
-// readStack examines the IP stack. client is the address to which conntrack sends a reply, if that is known.
-func (s *scene) readStack(in *device, client netip.AddrPort) {
-	k := &stackScene{in: in, after: s.flow}
-	s.stack = k
-	src, dst := s.flow.Src.Addr(), s.flow.Dst.Addr()
-	if in != nil && src.Is4() {
-		back, err := lookUp(Flow{Dst: s.flow.Src}, nil, 0)
-		level := max(sysctl("ipv4/conf/all/rp_filter"), sysctl("ipv4/conf", in.name, "rp_filter"))
-		k.back = s.place.devices[back.index]
-		k.rpFilter = level > 0 && err != nil || level == 1 && k.back != in && in.kind != "loopback"
-	}
-	if s.flow.Protocol == protoNeighbor {
-		k.route.local = s.place.owner(dst) != nil
-		return
-	}
-	var mark uint32
-	if s.drop != nil {
-		mark = s.drop.Mark
-	}
-	routeTo := func(f Flow) {
-		// With the device, the kernel also checks the source and whether it forwards. Those have messages of their own.
-		k.route, k.noRoute = lookUp(f, in, mark)
-		if k.noRoute != nil && (in != nil && (k.rpFilter || !k.forwards || in.kind == "loopback") || s.role == reply) {
-			k.route, k.noRoute = lookUp(Flow{Protocol: f.Protocol, Dst: f.Dst}, nil, mark)
-		}
-		k.route.out = s.place.devices[k.route.index]
-	}
-	k.forwards = sysctl("ipv6/conf/all/forwarding") != 0
-	if dst.Is4() && in != nil {
-		k.forwards, k.onlyHere = sysctl("ipv4/conf", in.name, "forwarding") != 0, sysctl("ipv4/ip_forward") != 0
-	}
-	routeTo(s.flow)
-	rules, err := firewall.Read(firewall.Filtering)
-	if err != nil {
-		rules = new(firewall.Ruleset) // a drop then has no rule
-	}
-	p, first, before := s.filtered(), firewall.Prerouting, k.route
-	p.In, p.FromLocal, p.ToLocal = nameOf(in), in == nil, k.route.local
-	if in == nil {
-		first, p.Out = firewall.Output, nameOf(k.route.out)
-	}
-	early := rules.Through(p, first)
-	k.dnat = rules.DNATRule(p)
-	switch after := early.Packet; {
-	case s.drop != nil && s.drop.Destination.IsValid() && s.drop.Protocol != header.ProtoICMP && s.drop.Protocol == s.flow.Protocol:
-		k.after.Dst = netip.AddrPortFrom(s.drop.Destination, s.drop.Port)
-	case s.drop != nil && s.drop.Destination.IsValid() && s.flow.Protocol == header.ProtoICMP && !s.packet.outer.valid():
-		k.after.Dst = netip.AddrPortFrom(s.drop.Destination, s.flow.Dst.Port())
-	case client.IsValid():
-		k.after.Dst = client
-	case len(early.Targets) > 0:
-		k.after.Dst = netip.AddrPortFrom(after.Dst, after.DstPort)
-	}
-	if k.after != s.flow {
-		routeTo(k.after)
-	}
-	through := func(p firewall.Packet) firewall.Result {
-		p.ToLocal = before.local
-		early := rules.Through(p, first)
-		p = early.Packet
-		p.Dst, p.DstPort, p.ToLocal, p.Out = k.after.Dst.Addr(), k.after.Dst.Port(), k.route.local, nameOf(k.route.out)
-		rest := []firewall.Hook{firewall.Forward, firewall.Postrouting}
-		if in == nil {
-			rest = rest[1:]
-		} else if k.route.local {
-			rest, p.Out = []firewall.Hook{firewall.Input}, ""
-		}
-		return early.Or(rules.Through(p, rest...))
-	}
-	k.rules = through(p)
-	if s.drop != nil && s.drop.Conn == kerneldrops.ConnNone {
-		const invalid firewall.State = 1 // conntrack has not seen the other direction, or the packet has not reached conntrack
-		p.State = invalid
-		if r := through(p); r.Dropped && !k.rules.Dropped {
-			k.rules = r
-		}
-	}
-	limit := sysctl("netfilter/nf_conntrack_max")
-	k.tableFull = limit > 0 && sysctl("netfilter/nf_conntrack_count") >= limit-limit/100
-	k.ipsec = covered(k.after)
-	if k.noRoute != nil && s.place.isHost() {
-		k.noRA = IgnoresRA(k.after.Dst.Addr())
-	}
-	if !k.route.local && k.route.out != nil {
-		k.way = wayBy(k.after, in, k.route.out)
-	}
-	if k.route.local {
-		k.readSockets(s.packet.outer.valid())
-	} else if k.route.out != nil && k.route.out.ethernet {
-		n := neighbor(k.route.out, k.nextHop())
-		k.unresolved = n != nil && n.State&(netlink.NUD_INCOMPLETE|netlink.NUD_FAILED) != 0
-	}
-}
-
-func (k *stackScene) nextHop() netip.Addr { return cmp.Or(k.route.gateway, k.after.Dst.Addr()) }
-
 // filtered returns the packet as a firewall sees it, without its devices.
 func (s *scene) filtered() firewall.Packet {
 	f := s.flow
@@ -278,35 +187,6 @@ func (s *scene) filtered() firewall.Packet {
 	const translatedDestination = 0x20 // IPS_DST_NAT
 	p.DNAT = s.drop != nil && s.drop.ConnStatus&translatedDestination != 0
 	return p
-}
-
-func (k *stackScene) readSockets(tunnel bool) {
-	f := k.after
-	if f.Protocol == header.ProtoICMP {
-		k.listens = sysctl(map[bool]string{true: "ipv4/icmp_echo_ignore_all", false: "ipv6/icmp/echo_ignore_all"}[f.Dst.Addr().Is4()]) == 0
-		return
-	}
-	if tunnel {
-		k.vxlans, _ = vxlans.List() // they only add names
-	}
-	k.listeners, _ = holders.Listeners(f.Protocol)
-	if len(k.listeners) == 0 { // the kernel may lack sock_diag
-		k.listens = holders.Bound(map[byte]string{header.ProtoTCP: "tcp", header.ProtoUDP: "udp"}[f.Protocol], f.Dst)
-		return
-	}
-	k.listens = slices.ContainsFunc(k.listeners, func(l holders.Listener) bool { return l.Takes(f.Dst, nameOf(k.in)) && !l.Full })
-}
-
-// covered reports whether an IPsec policy blocks or transforms a flow.
-func covered(f Flow) bool {
-	policies, _ := netlink.XfrmPolicyList(nl.GetIPFamily(f.Dst.Addr().AsSlice())) // a kernel may lack IPsec
-	has := func(n *net.IPNet, a netip.AddrPort) bool {
-		return n == nil || n.IP.IsUnspecified() || !a.Addr().IsValid() || n.Contains(a.Addr().AsSlice())
-	}
-	return slices.ContainsFunc(policies, func(x netlink.XfrmPolicy) bool {
-		return has(x.Src, f.Src) && has(x.Dst, f.Dst) && (x.Proto == 0 || uint8(x.Proto) == f.Protocol) && (x.DstPort == 0 || x.DstPort == int(f.Dst.Port())) &&
-			(x.Action != netlink.XFRM_POLICY_ALLOW || len(x.Tmpls) > 0)
-	})
 }
 
 // neighbor returns the entry for an address, or nil.
@@ -338,7 +218,10 @@ func (s *scene) readBridge(bridge, in *device) {
 		return f
 	}
 	b.hairpin, b.apart = flags(in).Hairpin, flags(in).Isolated && flags(b.out).Isolated
-	calls := map[bool]string{true: "bridge/bridge-nf-call-iptables", false: "bridge/bridge-nf-call-ip6tables"}[s.flow.Dst.Addr().Is4()]
+	calls := "bridge/bridge-nf-call-ip6tables"
+	if s.flow.Dst.Addr().Is4() {
+		calls = "bridge/bridge-nf-call-iptables"
+	}
 	if rules, err := firewall.Read(firewall.Filtering); err == nil && s.flow.Protocol != protoNeighbor && sysctl(calls) != 0 {
 		p := s.filtered()
 		p.In, p.Out = bridge.name, bridge.name

@@ -12,7 +12,13 @@ import (
 )
 
 func (r role) String() string {
-	return map[role]string{request: "it", reply: "the reply", handshake: "the last packet of the handshake", question: "the neighbour request", answer: "the neighbour's answer"}[r]
+	return map[role]string{
+		request:   "it",
+		reply:     "the reply",
+		handshake: "the last packet of the handshake",
+		question:  "the neighbour request",
+		answer:    "the neighbour's answer",
+	}[r]
 }
 
 func (t *Track) newScene(p *Place, r role, of packet) *scene {
@@ -42,8 +48,10 @@ func (t *Track) dropOf(p *Place, r role, f Flow) *kerneldrops.Drop {
 // outerDrop returns the drop of a tunnel's packet. Its source port may be unknown.
 func (t *Track) outerDrop(p *Place, f Flow) *kerneldrops.Drop {
 	return t.dropIn(p, func(d kerneldrops.Drop) bool {
-		return d.Protocol == f.Protocol && d.Destination == f.Dst.Addr() && d.Port == f.Dst.Port() &&
-			(f.Src.Port() == 0 || d.Source == f.Src.Addr() && (d.SourcePort == f.Src.Port() || d.Count > 1))
+		sameTarget := d.Protocol == f.Protocol && d.Destination == f.Dst.Addr() && d.Port == f.Dst.Port()
+		// A Drop has only the last source port of its packets.
+		sameSource := d.Source == f.Src.Addr() && (d.SourcePort == f.Src.Port() || d.Count > 1)
+		return sameTarget && (f.Src.Port() == 0 || sameSource)
 	})
 }
 
@@ -60,58 +68,93 @@ func (t *Track) survey(l leg) *scene {
 	d := last.device
 	s := t.newScene(d.place, last.role, last.packet)
 	s.seen, s.drop = last, t.dropOf(d.place, last.role, last.Flow)
-	if s.because("OTHERHOST") && (last.addressed || last.out || d.bridge != nil) { // of a flooded copy
+	ofFloodedCopy := s.because("OTHERHOST") && (last.addressed || last.out || d.bridge != nil)
+	if ofFloodedCopy {
 		s.drop = nil
 	}
-	var port *device // by which it entered the bridge
-	for _, o := range l {
-		if !o.out && o.device.bridge != nil && o.device.bridge == cmp.Or(d.bridge, d) {
-			port = o.device
+	switch {
+	case !last.out && last.outer.valid():
+		t.surveyReceivedDatagram(s)
+	case !last.out:
+		t.surveyReceived(s)
+	// In the other cases, the packet was last seen as a device sent it.
+	case d.vxlan != nil:
+		return t.surveyTunnel(s.in(func() { s.readTunnel(d) }))
+	case last.outer.valid():
+		s.drop = t.outerDrop(d.place, last.outer)
+	case d.kind == "bridge":
+		s.in(func() { s.readBridge(d, l.entryPort(cmp.Or(d.bridge, d))) })
+	case d.peer != nil:
+		s.drop = cmp.Or(s.drop, t.dropOf(d.peer.place, last.role, last.Flow))
+	}
+	ofOtherAttempt := last.leaves() && s.drop != nil && s.drop.Device != d.index
+	if ofOtherAttempt {
+		s.drop = nil
+	}
+	return s
+}
+
+// entryPort returns the port by which the packet last entered a bridge, or nil.
+func (l leg) entryPort(bridge *device) *device {
+	for _, s := range slices.Backward(l) {
+		if !s.out && s.device.bridge == bridge {
+			return s.device
 		}
 	}
+	return nil
+}
+
+// surveyReceivedDatagram examines a packet that came in encapsulated, and was not seen again. Its VXLAN device may be in another
+// namespace, so the drop may be there too, with either the outer or the inner headers.
+func (t *Track) surveyReceivedDatagram(s *scene) {
+	last, d := s.seen, s.seen.device
+	innerDrop := s.drop
+	s.drop = t.outerDrop(d.place, last.outer)
+	s.in(func() { s.readStack(cmp.Or(d.bridge, d), netip.AddrPort{}) })
+	isVXLAN := func(d *device) bool { return d.vxlan != nil }
+	for _, p := range t.observer.places {
+		if p == d.place || slices.ContainsFunc(p.sorted(), isVXLAN) {
+			s.drop = cmp.Or(s.drop, t.outerDrop(p, last.outer), innerDrop, t.dropOf(p, last.role, last.Flow))
+		}
+	}
+}
+
+// surveyReceived examines the IP stack or the bridge that has received a packet without encapsulation.
+func (t *Track) surveyReceived(s *scene) {
+	last, d := s.seen, s.seen.device
+	// Conntrack sends a reply to the source that the request had when it reached this place.
 	var client netip.AddrPort
 	asked := t.requests().first(func(o *sighting) bool { return o.device.place == d.place })
 	if asked != nil && last.role == reply && !t.relays(d.place) {
 		client = asked.Src
 	}
-	switch {
-	case last.outer.valid() && (!last.out || d.vxlan == nil):
-		inner := s.drop
-		s.drop = t.outerDrop(d.place, last.outer)
-		if !last.out {
-			s.in(func() { s.readStack(cmp.Or(d.bridge, d), netip.AddrPort{}) })
+	s.in(func() {
+		if d.bridge == nil {
+			s.readStack(d, client)
+			return
 		}
-		for _, p := range t.observer.places { // the VXLAN device may be in another namespace
-			if !last.out && (p == d.place || slices.ContainsFunc(p.sorted(), func(d *device) bool { return d.vxlan != nil })) {
-				s.drop = cmp.Or(s.drop, t.outerDrop(p, last.outer), inner, t.dropOf(p, last.role, last.Flow))
-			}
-		}
-	case last.out && d.vxlan != nil:
-		return t.surveyTunnel(s.in(func() { s.readTunnel(d) }))
-	case last.out && d.kind == "bridge":
-		s.in(func() { s.readBridge(d, port) })
-	case last.out && d.peer != nil:
-		s.drop = cmp.Or(s.drop, t.dropOf(d.peer.place, last.role, last.Flow))
-	case last.out:
-	case d.bridge != nil && last.dstMAC != d.bridge.mac:
-		s.in(func() { s.readBridge(d.bridge, d) })
-	case d.bridge != nil:
-		s.in(func() {
+		if last.dstMAC == d.bridge.mac {
 			s.readStack(d.bridge, client)
-			if k := s.stack; k.route.out == d.bridge && k.after != s.flow && !s.because("NETFILTER_DROP") { // br_netfilter bridges it after DNAT
-				if n := neighbor(d.bridge, k.nextHop()); n != nil && len(n.HardwareAddr) == len(s.packet.dstMAC) && !k.unresolved {
-					s.stack, s.packet.dstMAC, s.packet.Flow = nil, addr.MAC(n.HardwareAddr), k.after
-				}
-			}
-			s.readBridge(d.bridge, d)
-		})
-	default:
-		s.in(func() { s.readStack(d, client) })
+			s.bridgeAfterDNAT(d.bridge)
+		}
+		s.readBridge(d.bridge, d)
+	})
+}
+
+// bridgeAfterDNAT follows br_netfilter: if DNAT leads a packet back to its bridge, it is bridged and not routed. The scene then gets
+// the translated frame, and no stack.
+func (s *scene) bridgeAfterDNAT(bridge *device) {
+	k := s.stack
+	translatedToBridge := k.after != s.flow && k.route.out == bridge
+	if !translatedToBridge || s.because("NETFILTER_DROP") {
+		return
 	}
-	if last.leaves() && s.drop != nil && s.drop.Device != d.index { // that was another attempt
-		s.drop = nil
+	n := neighbor(bridge, k.nextHop())
+	if n == nil || len(n.HardwareAddr) != len(s.packet.dstMAC) || k.unresolved {
+		return
 	}
-	return s
+	s.stack = nil
+	s.packet.dstMAC, s.packet.Flow = addr.MAC(n.HardwareAddr), k.after
 }
 
 // surveyTunnel goes on from a VXLAN device to the namespace of its socket, if the device has a remote for the frame.
@@ -124,7 +167,12 @@ func (t *Track) surveyTunnel(inner *scene) *scene {
 	if d.peerNamespace >= 0 {
 		underlay = t.observer.places[0]
 	}
-	p.vni, p.outer = uint32(d.vxlan.VxlanId), Flow{header.ProtoUDP, netip.AddrPortFrom(address(d.vxlan.SrcAddr), 0), netip.AddrPortFrom(inner.tunnel.remotes[0], uint16(d.vxlan.Port))}
+	p.vni = uint32(d.vxlan.VxlanId)
+	p.outer = Flow{
+		Protocol: header.ProtoUDP,
+		Src:      netip.AddrPortFrom(address(d.vxlan.SrcAddr), 0),
+		Dst:      netip.AddrPortFrom(inner.tunnel.remotes[0], uint16(d.vxlan.Port)),
+	}
 	s := t.newScene(underlay, inner.role, p)
 	// Until it is routed out, the datagram belongs to the VXLAN device and its namespace.
 	s.drop = cmp.Or(t.outerDrop(underlay, p.outer), t.outerDrop(d.place, p.outer))

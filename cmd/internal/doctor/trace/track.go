@@ -35,7 +35,7 @@ type sighting struct {
 	out       bool
 	addressed bool // it came in, to the device's own MAC address
 	again     bool // it has been offered to the tracks before
-	count     int  // of such packets
+	count     int  // how often such a packet was seen here
 	loops     bool // it came by again, with a lower TTL
 	relayed   bool // a proxy has received the request, and sends this copy
 }
@@ -45,10 +45,10 @@ type Track struct {
 	observer *Observer
 	flow     Flow
 	origin   *Place // where the client is; nil = elsewhere
-	injected bool   // by the loopback device
+	injected bool   // the request was injected through the loopback device
 
-	forms     []Flow   // of the request, before and after each NAT
-	tokens    []uint32 // of its attempts
+	forms     []Flow   // the flows of the request, before and after each NAT
+	tokens    []uint32 // packet.token of each attempt of the request
 	sightings []sighting
 	drops     []kerneldrops.Drop
 }
@@ -60,46 +60,80 @@ const (
 	maxTokens            = 64
 )
 
-// claim keeps a sighting if it belongs to the connection.
+// claim reports whether a sighting belongs to the connection, and keeps it with its role.
 func (t *Track) claim(s sighting) bool {
-	known := func(f Flow) bool { return slices.Contains(t.forms, f) }
-	sameToken := s.Protocol == t.flow.Protocol && slices.Contains(t.tokens, s.token)
-	first := t.flow
-	if first.Src.Port() == 0 && len(t.forms) == 0 {
-		first.Src = netip.AddrPortFrom(first.Src.Addr(), s.Src.Port())
-	}
 	switch {
 	case s.kind == reporting:
-		q := s.quoted
-		if !known(q.Flow) && !known(q.reverse()) && !slices.ContainsFunc(t.sightings, func(o sighting) bool { return o.role != report && o.outer == q.handled() }) {
+		if !t.isQuoted(s.quoted) {
 			return false
 		}
 		s.role = report
-	case known(s.reverse()), sameToken && s.Protocol == header.ProtoTCP && (s.kind == answering || s.kind == resetting) && !known(s.Flow),
-		t.toClient(&s):
+	case t.isFromServer(&s):
+		if s.kind == following { // the server's later segments add nothing, so they are not kept
+			return true
+		}
 		s.role = reply
 		if s.kind == resetting {
 			s.role = refusal
-		} else if s.kind == following {
-			return true
 		}
-	case s.kind == opening && (s.Flow == first || known(s.Flow) || sameToken || t.fromClient(&s) || t.isRelay(&s)):
-		s.relayed = !known(s.Flow) && !sameToken && t.isRelay(&s)
-		if !known(s.Flow) {
-			t.forms = append(t.forms, s.Flow)
-		}
-		if !sameToken && len(t.tokens) < maxTokens {
-			t.tokens = append(t.tokens, s.token)
-		}
-	case known(s.Flow) && s.kind == resetting:
+	case t.isRequest(&s):
+		t.learnRequest(&s)
+	case t.hasForm(s.Flow) && s.kind == resetting:
 		s.role = abort
-	case known(s.Flow) && s.kind == following:
+	case t.hasForm(s.Flow) && s.kind == following:
 		s.role = handshake
 	default:
 		return false
 	}
 	t.keep(s)
 	return true
+}
+
+// hasForm reports whether the request has been seen with a flow.
+func (t *Track) hasForm(f Flow) bool { return slices.Contains(t.forms, f) }
+
+// hasToken reports whether a packet has the token of an attempt of the request. NAT does not change a token.
+func (t *Track) hasToken(s *sighting) bool {
+	return s.Protocol == t.flow.Protocol && slices.Contains(t.tokens, s.token)
+}
+
+// isQuoted reports whether the packet in an ICMP error is one of the connection, or of a tunnel that has carried it.
+func (t *Track) isQuoted(q *packet) bool {
+	if t.hasForm(q.Flow) || t.hasForm(q.reverse()) {
+		return true
+	}
+	return slices.ContainsFunc(t.sightings, func(o sighting) bool { return o.role != report && o.outer == q.handled() })
+}
+
+// isFromServer reports whether a packet belongs to the connection, and goes towards the client.
+func (t *Track) isFromServer(s *sighting) bool {
+	answersSYN := s.Protocol == header.ProtoTCP && (s.kind == answering || s.kind == resetting) && t.hasToken(s)
+	return t.hasForm(s.reverse()) || answersSYN && !t.hasForm(s.Flow) || t.toClient(s)
+}
+
+// isRequest reports whether a packet opens the connection, perhaps after NAT or a proxy.
+func (t *Track) isRequest(s *sighting) bool {
+	if s.kind != opening {
+		return false
+	}
+	expected := t.flow
+	if expected.Src.Port() == 0 && len(t.forms) == 0 { // the client's port is unknown, so the first request may have any
+		expected.Src = netip.AddrPortFrom(expected.Src.Addr(), s.Src.Port())
+	}
+	knownFlow := s.Flow == expected || t.hasForm(s.Flow)
+	return knownFlow || t.hasToken(s) || t.fromClient(s) || t.isRelay(s)
+}
+
+// learnRequest remembers the flow and the token of a request, by which later packets are recognised. It also sets s.relayed.
+func (t *Track) learnRequest(s *sighting) {
+	newForm, newToken := !t.hasForm(s.Flow), !t.hasToken(s)
+	s.relayed = newForm && newToken && t.isRelay(s)
+	if newForm {
+		t.forms = append(t.forms, s.Flow)
+	}
+	if newToken && len(t.tokens) < maxTokens {
+		t.tokens = append(t.tokens, s.token)
+	}
 }
 
 // keep stores a sighting, or counts it if it repeats one.
@@ -117,8 +151,11 @@ func (t *Track) keep(s sighting) {
 		}
 	}
 	for i := range t.sightings {
-		if o := &t.sightings[i]; o.device == s.device && o.role == s.role && o.out == s.out && o.Flow == s.Flow && o.outer.Dst == s.outer.Dst {
-			o.count, o.loops = o.count+1, o.loops || s.role == request && s.ttl < o.ttl
+		o := &t.sightings[i]
+		samePoint := o.device == s.device && o.out == s.out
+		if samePoint && o.role == s.role && o.Flow == s.Flow && o.outer.Dst == s.outer.Dst {
+			o.count++
+			o.loops = o.loops || s.role == request && s.ttl < o.ttl
 			return
 		}
 	}
@@ -133,8 +170,9 @@ func (t *Track) keep(s sighting) {
 // keepDrops stores the drops that may concern the connection, its tunnel or its next hops.
 func (t *Track) keepDrops(all []kerneldrops.Drop) {
 	for _, d := range all {
+		involves := func(a netip.Addr) bool { return d.Source == a || d.Destination == a }
 		near := func(f Flow) bool {
-			return f.valid() && (d.Source == f.Src.Addr() || d.Source == f.Dst.Addr() || d.Destination == f.Src.Addr() || d.Destination == f.Dst.Addr())
+			return f.valid() && (involves(f.Src.Addr()) || involves(f.Dst.Addr()))
 		}
 		concerns := near(t.flow) || d.SourcePort == t.flow.Src.Port() || slices.ContainsFunc(t.sightings, func(s sighting) bool {
 			return near(s.Flow) || near(s.outer) || s.device.vxlan != nil && int(d.Port) == s.device.vxlan.Port
@@ -147,10 +185,16 @@ func (t *Track) keepDrops(all []kerneldrops.Drop) {
 
 // incidental reports whether a drop is that of a copy, or of a packet that was already delivered.
 func incidental(d kerneldrops.Drop) bool {
-	return slices.Contains([]string{"PACKET_SOCK_ERROR", "QUEUE_PURGE", "SOCKET_CLOSE"}, d.Reason) ||
-		slices.ContainsFunc([]string{"packet_", "tpacket_", "raw", "ping_", "skb_queue_purge", "udp_destruct", "inet_sock_destruct", "inet_rtm_getroute", "inet6_rtm_getroute"}, func(prefix string) bool {
-			return strings.HasPrefix(strings.TrimLeft(d.Function, "_"), prefix)
-		})
+	if slices.Contains([]string{"PACKET_SOCK_ERROR", "QUEUE_PURGE", "SOCKET_CLOSE"}, d.Reason) {
+		return true
+	}
+	prefixes := []string{
+		"packet_", "tpacket_", "raw", "ping_",
+		"skb_queue_purge", "udp_destruct", "inet_sock_destruct",
+		"inet_rtm_getroute", "inet6_rtm_getroute",
+	}
+	function := strings.TrimLeft(d.Function, "_")
+	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(function, prefix) })
 }
 
 // isOf reports whether a drop is that of a packet with a role. f is its flow where it was last seen. NAT may have changed it since.
@@ -159,13 +203,7 @@ func (t *Track) isOf(d kerneldrops.Drop, r role, f Flow) bool {
 	if protocol == header.ProtoICMPv6 {
 		protocol = header.ProtoICMP
 	}
-	client := func(port uint16) bool {
-		return port != 0 && (port == t.flow.Src.Port() || slices.ContainsFunc(t.forms, func(f Flow) bool { return f.Src.Port() == port }))
-	}
-	const translatedSource = 0x10 // IPS_SRC_NAT
-	sameTarget := d.Destination == f.Dst.Addr() && d.Port == f.Dst.Port()
-	// A Drop has only the last source port of its packets.
-	fromClient := client(d.SourcePort) || sameTarget && (d.Source == f.Src.Addr() && d.Count > 1 || d.Source != f.Src.Addr() && d.ConnStatus&translatedSource != 0 && d.Conn == kerneldrops.ConnNew)
+	fromClient := t.isDropFromClient(d, f)
 	echo := d.ICMPType == header.ICMPEcho || d.ICMPType == header.ICMPv6Echo
 	syn := d.TCPFlags&header.TCPSyn != 0
 	switch {
@@ -176,15 +214,34 @@ func (t *Track) isOf(d kerneldrops.Drop, r role, f Flow) bool {
 	case protocol != f.Protocol:
 		return false
 	case protocol == header.ProtoICMP && r == reply:
-		return client(d.SourcePort) && (d.ICMPType == header.ICMPEchoReply || d.ICMPType == header.ICMPv6EchoReply)
+		return t.isClientPort(d.SourcePort) && (d.ICMPType == header.ICMPEchoReply || d.ICMPType == header.ICMPv6EchoReply)
 	case protocol == header.ProtoICMP:
 		return echo && fromClient
 	case r == reply:
-		return client(d.Port) && (syn || protocol == header.ProtoUDP)
+		return t.isClientPort(d.Port) && (syn || protocol == header.ProtoUDP)
 	case r == handshake:
-		return client(d.SourcePort) && !syn && d.TCPFlags&(header.TCPRst|header.TCPFin) == 0
+		return t.isClientPort(d.SourcePort) && !syn && d.TCPFlags&(header.TCPRst|header.TCPFin) == 0
 	}
 	return fromClient && (syn || protocol == header.ProtoUDP)
+}
+
+// isClientPort reports whether the request has a source port, before or after NAT.
+func (t *Track) isClientPort(port uint16) bool {
+	return port != 0 && (port == t.flow.Src.Port() || slices.ContainsFunc(t.forms, func(f Flow) bool { return f.Src.Port() == port }))
+}
+
+// isDropFromClient reports whether a drop may include a packet of the client that was last seen with the flow f.
+func (t *Track) isDropFromClient(d kerneldrops.Drop, f Flow) bool {
+	const translatedSource = 0x10 // IPS_SRC_NAT
+	switch {
+	case t.isClientPort(d.SourcePort):
+		return true
+	case d.Destination != f.Dst.Addr() || d.Port != f.Dst.Port():
+		return false
+	case d.Source == f.Src.Addr():
+		return d.Count > 1 // a Drop has only the last source port of its packets
+	}
+	return d.ConnStatus&translatedSource != 0 && d.Conn == kerneldrops.ConnNew
 }
 
 // dropIn returns the first drop in a place that matches, or nil. It prefers those that healthy hosts do not have.
@@ -215,7 +272,8 @@ func (t *Track) leg(r role, about Flow) (l leg) {
 		d := s.device
 		unwatchedPeer := d.kind == "veth" && d.peer == nil && !d.place.isHost() // as on overlayd's bridges
 		flooded := d.kind == "bridge" || d.peer != nil && d.peer.bridge != nil || unwatchedPeer
-		return !s.out && flooded && !s.addressed && d.bridge == nil && d.place.owner(s.Dst.Addr()) == nil
+		forOtherMAC := !s.out && !s.addressed
+		return flooded && forOtherMAC && d.bridge == nil && d.place.owner(s.Dst.Addr()) == nil
 	}
 	for i, s := range all {
 		if stray(s) || s.out && slices.ContainsFunc(all, func(o *sighting) bool { return o.device == s.device.peer && stray(o) }) {
@@ -237,9 +295,12 @@ func (l leg) last() *sighting {
 	return l[len(l)-1]
 }
 
+// entersStack reports whether the packet comes in without encapsulation, on a device that is no bridge port.
+func (s *sighting) entersStack() bool { return !s.out && !s.outer.valid() && s.device.bridge == nil }
+
 // delivers reports whether the packet enters the IP stack that has its destination address. That may still drop it.
 func (s *sighting) delivers() bool {
-	return s != nil && !s.out && !s.outer.valid() && s.device.bridge == nil && s.device.place.owner(s.Dst.Addr()) != nil
+	return s != nil && s.entersStack() && s.device.place.owner(s.Dst.Addr()) != nil
 }
 
 // leaves reports whether the packet goes where it is not watched.
