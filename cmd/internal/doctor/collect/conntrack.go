@@ -1,6 +1,7 @@
 package collect
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -30,20 +31,8 @@ func Flows(s *facts.Snapshot) {
 		}
 		return
 	}
-	names := map[netip.Addr]string{}
-	for _, n := range s.Inner {
-		for _, l := range n.Links {
-			if a := l.Address().Addr(); n.Role == facts.Container && a.IsValid() {
-				names[a] = fmt.Sprintf("%s (%v)", n.Title(), a)
-			}
-		}
-	}
-	name := func(a netip.Addr) string {
-		if names[a] != "" {
-			return names[a]
-		}
-		return a.String()
-	}
+	names := containerLabels(s.Inner)
+	name := func(a netip.Addr) string { return cmp.Or(names[a], a.String()) }
 	out := &facts.Flows{Total: len(flows), Sources: map[string]int{}, Targets: map[string]int{}, Ports: map[string]int{}}
 	for _, f := range flows {
 		out.Sources[name(f.Original.Src.Addr())]++
@@ -55,10 +44,24 @@ func Flows(s *facts.Snapshot) {
 			out.Unanswered++
 		}
 	}
+	// Only what has at least a tenth of the flows is worth naming.
 	for _, counts := range []map[string]int{out.Sources, out.Targets, out.Ports} {
 		maps.DeleteFunc(counts, func(_ string, n int) bool { return 10*n < out.Total })
 	}
 	s.Flows = out
+}
+
+// containerLabels maps the address of each interface of a container to a text with both.
+func containerLabels(inner []*facts.Namespace) map[netip.Addr]string {
+	labels := map[netip.Addr]string{}
+	for _, n := range inner {
+		for _, l := range n.Links {
+			if a := l.Address().Addr(); n.Role == facts.Container && a.IsValid() {
+				labels[a] = fmt.Sprintf("%s (%v)", n.Title(), a)
+			}
+		}
+	}
+	return labels
 }
 
 // snatRules lets iptables print the rules that masquerade containers without random ports, if connections have collided.

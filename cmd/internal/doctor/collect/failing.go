@@ -16,10 +16,8 @@ import (
 
 // The functions in this file ask further questions about traffic that was seen to fail.
 
-// matches returns the entries of the host's routing tables that failing traffic takes.
-func matches(e *facts.Evidence) map[netip.Addr]facts.Route {
-	const most = 64
-	var all []netip.Addr
+// failingAddresses returns the remote ends of stalled connections, and the destinations whose next hop does not answer.
+func failingAddresses(e *facts.Evidence) (all []netip.Addr) {
 	for _, l := range e.Losses {
 		for _, s := range l.Stalls {
 			all = append(all, s.Remote)
@@ -33,6 +31,13 @@ func matches(e *facts.Evidence) map[netip.Addr]facts.Route {
 			}
 		}
 	}
+	return all
+}
+
+// matches returns the entries of the host's routing tables that failing traffic takes.
+func matches(e *facts.Evidence) map[netip.Addr]facts.Route {
+	const most = 64
+	all := failingAddresses(e)
 	out := map[netip.Addr]facts.Route{}
 	for _, to := range all[:min(most, len(all))] {
 		entries, _ := netlink.RouteGetWithOptions(to.AsSlice(), &netlink.RouteGetOptions{FIBMatch: true}) // the drops show a missing route

@@ -77,21 +77,32 @@ func NameContainers(ctx context.Context, o Options, inner []*facts.Namespace) {
 	names, networks := map[string]string{}, map[string]string{}
 	for _, c := range containers {
 		for network, e := range c.NetworkSettings.Networks {
-			names[e.MacAddress], networks[e.NetworkID] = strings.TrimPrefix(cmp.Or(c.Names...), "/"), network
+			names[e.MacAddress] = strings.TrimPrefix(cmp.Or(c.Names...), "/")
+			networks[e.NetworkID] = network
 		}
 	}
 	nameByMAC(names, inner)
+	nameOverlays(networks, inner)
+}
+
+// nameOverlays names the namespaces of Docker's overlay networks. networks maps the ID of a network to its name.
+func nameOverlays(networks map[string]string, inner []*facts.Namespace) {
 	byInode := (&facts.Snapshot{Inner: inner}).ByInode()
 	inIngressSandbox := func(i facts.Interface) bool { return i.Container.Name == "ingress_sbox" }
 	for _, n := range inner {
-		if n.Role == facts.Overlay && slices.ContainsFunc(n.Attached(byInode), inIngressSandbox) {
+		if n.Role != facts.Overlay {
+			continue
+		}
+		if slices.ContainsFunc(n.Attached(byInode), inIngressSandbox) {
 			n.Name = "ingress" // it may have no container
 		}
-		if _, short, ok := strings.Cut(filepath.Base(n.Path), "-"); ok && n.Role == facts.Overlay { // Docker names the file 1-ID
-			for id, network := range networks {
-				if strings.HasPrefix(id, short) {
-					n.Name = network
-				}
+		_, short, ok := strings.Cut(filepath.Base(n.Path), "-") // Docker names the file 1-ID
+		if !ok {
+			continue
+		}
+		for id, network := range networks {
+			if strings.HasPrefix(id, short) {
+				n.Name = network
 			}
 		}
 	}

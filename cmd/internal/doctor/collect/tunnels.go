@@ -26,7 +26,7 @@ type Crossing struct {
 	targets []netip.Addr
 }
 
-// Crossings returns those that have a sender and a target.
+// Crossings returns each pair of a tunnel and a remote that has a namespace to ping from, and an address to ping.
 func Crossings(s *facts.Snapshot) (out []Crossing) {
 	const targets = 3 // for each remote: a container may have just stopped
 	byInode := s.ByInode()
@@ -36,12 +36,7 @@ func Crossings(s *facts.Snapshot) (out []Crossing) {
 			if from == nil || !l.Up {
 				continue
 			}
-			vteps, behind := n.VTEPs(l.Index), map[netip.Addr][]netip.Addr{}
-			for _, e := range n.Neighbors {
-				if remote := vteps[e.MAC]; e.Link == l.Index && e.Static() && remote.IsValid() && e.Address.IsGlobalUnicast() {
-					behind[remote] = append(behind[remote], e.Address)
-				}
-			}
+			behind := addressesBehind(n, l)
 			for _, remote := range slices.SortedFunc(maps.Keys(behind), netip.Addr.Compare) {
 				some := slices.SortedFunc(slices.Values(sample(behind[remote], targets)), netip.Addr.Compare)
 				out = append(out, Crossing{In: n, Tunnel: l, Remote: remote, from: from, targets: some})
@@ -49,6 +44,18 @@ func Crossings(s *facts.Snapshot) (out []Crossing) {
 		}
 	}
 	return out
+}
+
+// addressesBehind returns the addresses of a tunnel's configured neighbours, by their remote VTEP.
+func addressesBehind(n *facts.Namespace, tunnel *facts.Link) map[netip.Addr][]netip.Addr {
+	vteps, behind := n.VTEPs(tunnel.Index), map[netip.Addr][]netip.Addr{}
+	for _, e := range n.Neighbors {
+		remote := vteps[e.MAC]
+		if e.Link == tunnel.Index && e.Static() && remote.IsValid() && e.Address.IsGlobalUnicast() {
+			behind[remote] = append(behind[remote], e.Address)
+		}
+	}
+	return behind
 }
 
 // ping takes the path of the containers' packets. That may be narrower than the path of a ping to the remote: a hop may limit only UDP.

@@ -78,14 +78,7 @@ func (r *reader) read(host bool) reading {
 		}
 		out.set(facts.Counter{Name: name}, share)
 	}
-	if header, rows, ok := strings.Cut(r.file(procNet+"stat/nf_conntrack"), "\n"); ok {
-		sums := sumColumns(rows)
-		for i, column := range strings.Fields(header) {
-			if name := "conntrack." + column; i < len(sums) && (name == facts.ConntrackDrops || name == facts.ConntrackClashes) {
-				out.set(facts.Counter{Name: name}, facts.Share{Count: sums[i]})
-			}
-		}
-	}
+	r.readConntrack(out)
 	if host {
 		if sums := sumColumns(r.file(procNet + "softnet_stat")); len(sums) > 1 {
 			out.set(facts.Counter{Name: facts.BacklogDrops}, facts.Share{Count: sums[1], Of: sums[0] + sums[1]})
@@ -96,6 +89,21 @@ func (r *reader) read(host bool) reading {
 		out.set(facts.Counter{Name: facts.SocketDrops, Socket: s.Inode}, facts.Share{Count: s.Drops})
 	}
 	return out
+}
+
+// readConntrack adds the counters of conntrack. Their file has a header, and a row for each CPU.
+func (r *reader) readConntrack(out reading) {
+	header, rows, ok := strings.Cut(r.file(procNet+"stat/nf_conntrack"), "\n")
+	if !ok {
+		return
+	}
+	sums := sumColumns(rows)
+	for i, column := range strings.Fields(header) {
+		name := "conntrack." + column
+		if i < len(sums) && (name == facts.ConntrackDrops || name == facts.ConntrackClashes) {
+			out.set(facts.Counter{Name: name}, facts.Share{Count: sums[i]})
+		}
+	}
 }
 
 func (r reading) set(c facts.Counter, s facts.Share) {

@@ -69,6 +69,13 @@ func (in *inspector) inspect(l *facts.Losses, timeouts bool) bool {
 			l.Settings[name] = value
 		}
 	}
+	in.addRoutesAndFilters(l)
+	return true
+}
+
+// addRoutesAndFilters lists the filters of the devices at which one may have dropped packets. It looks up the routes of the other
+// drops, except the firewall's.
+func (in *inspector) addRoutesAndFilters(l *facts.Losses) {
 	var devices []int
 	for _, r := range l.Rises {
 		if r.Name == facts.QueueDrops {
@@ -90,7 +97,6 @@ func (in *inspector) inspect(l *facts.Losses, timeouts bool) bool {
 	for _, index := range slices.Compact(devices) {
 		l.Filters = append(l.Filters, filters(index)...)
 	}
-	return true
 }
 
 func (in *inspector) setting(name string) string {

@@ -17,6 +17,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/header"
@@ -42,18 +43,7 @@ func (w *walk) cross(ctx context.Context, host Host, d *vtep.Departure) {
 		}
 	}
 	probesReturn := slices.ContainsFunc(path.Tests, func(r pathmtu.TestResult) bool { return r.Back > 0 })
-	var res *peerv1.ArriveResponse
-	err := fmt.Errorf("%v is no longer a node of the cluster", peer)
-	if n != nil {
-		ctx, cancel := context.WithTimeout(ctx, arriveTime)
-		defer cancel()
-		err = w.Cluster.AskExplainer(ctx, n.Id, func(ctx context.Context, c peerv1connect.ExplainServiceClient) (err error) {
-			res, err = c.Arrive(ctx, &peerv1.ArriveRequest{
-				Endpoint: w.to.Id, Source: d.Source.String(), Datagram: d.Outgoing, Sealed: d.Sealed, CheckFirewall: !probesReturn,
-			})
-			return err
-		})
-	}
+	res, err := w.askArrival(ctx, n, d, !probesReturn)
 	heard := err == nil && res.HeardAgo >= 0 && time.Duration(res.HeardAgo)*time.Millisecond <= time.Since(begin)
 	protocol, carried := d.Stack.Request.Packet.Protocol, underlay(&path, heard, err == nil, d.Sealed)
 	w.silent = err != nil
@@ -84,6 +74,29 @@ func (w *walk) cross(ctx context.Context, host Host, d *vtep.Departure) {
 		w.unanswered(w.peerName(peer), err)
 		return
 	}
+	w.addArrival(host, peer, res, protocol)
+}
+
+// askArrival asks the node of the peer what it does with the datagram. n is nil if the peer has no node.
+func (w *walk) askArrival(ctx context.Context, n *statev1.Node, d *vtep.Departure, checkFirewall bool) (*peerv1.ArriveResponse, error) {
+	if n == nil {
+		return nil, fmt.Errorf("%v is no longer a node of the cluster", d.Peers[0])
+	}
+	ctx, cancel := context.WithTimeout(ctx, arriveTime)
+	defer cancel()
+	req := &peerv1.ArriveRequest{
+		Endpoint: w.to.Id, Source: d.Source.String(), Datagram: d.Outgoing, Sealed: d.Sealed, CheckFirewall: checkFirewall,
+	}
+	var res *peerv1.ArriveResponse
+	err := w.Cluster.AskExplainer(ctx, n.Id, func(ctx context.Context, c peerv1connect.ExplainServiceClient) (err error) {
+		res, err = c.Arrive(ctx, req)
+		return err
+	})
+	return res, err
+}
+
+// addArrival adds the steps that a peer has reported, and the step for its reply.
+func (w *walk) addArrival(host Host, peer netip.Addr, res *peerv1.ArriveResponse, protocol uint8) {
 	for _, s := range res.Steps {
 		s.Node = w.peerName(peer) // do not trust the name that the peer reports
 	}

@@ -87,8 +87,7 @@ func (x *Explainer) Explain(ctx context.Context, req *overlaydv1.ExplainRequest)
 func (x *Explainer) between(
 	ctx context.Context,
 	req *overlaydv1.ExplainRequest,
-	from,
-	to *statev1.Endpoint,
+	from, to *statev1.Endpoint,
 	service string,
 ) (*overlaydv1.ExplainResponse, error) {
 	self, _ := x.Cluster.Self()

@@ -90,43 +90,78 @@ func (x *Explainer) inspect(host Host, e *statev1.Endpoint, others []*statev1.En
 	if !ok || len(others) == 0 {
 		return nil
 	}
-	address := func(e *statev1.Endpoint) netip.Addr { return cmp.Or(convert.Addrs(e.Ips)...) }
-	arrive := func(from *statev1.Endpoint, port uint16) (a vtep.Arrival, s *overlaydv1.Step) {
-		p := vtep.Packet{Src: address(from), Dst: address(e), Protocol: header.ProtoTCP, SrcPort: tracePort, DstPort: port}
-		if host.Deliver(&a, network, id, p.Bytes(0)) == nil && a.Container.Lost == nil && a.Container.Master == "" {
-			s = verdict.Last(verdict.At("", "a packet from "+convert.Title(from), deliver(&a)...))
-		}
-		return a, s
-	}
-	a, s := arrive(others[0], 1)
+	in := &inspection{host: host, network: network, id: id, endpoint: e, others: others}
+	// A packet to any port shows whether the interface works, and which servers listen.
+	a, s := in.arrive(others[0], 1)
 	if s == nil || s.Check == "interface" || s.Check == "address" {
 		return s
 	}
-	for _, o := range others {
-		p := vtep.Packet{Dst: address(o), Protocol: header.ProtoICMP}
-		d, err := host.Depart(network, id, p)
+	if s := in.sendingFault(); s != nil {
+		return s
+	}
+	for _, l := range a.Stack.Listeners[:min(partners, len(a.Stack.Listeners))] {
+		port := l.At.Port()
+		if !l.Takes(netip.AddrPortFrom(firstAddress(e), port), a.Container.Inside.Interface) {
+			continue
+		}
+		if s := in.closedToAll(port); s != nil {
+			s.Place = fmt.Sprintf("a connection to its server on TCP port %d", port)
+			return s
+		}
+	}
+	return nil
+}
+
+// inspection predicts packets between a local container and some others on its network.
+type inspection struct {
+	host        Host
+	network, id string // the names that the VTEP has for the network and the container
+	endpoint    *statev1.Endpoint
+	others      []*statev1.Endpoint
+}
+
+func firstAddress(e *statev1.Endpoint) netip.Addr { return cmp.Or(convert.Addrs(e.Ips)...) }
+
+// arrive returns the last step of a SYN to the container. The step is nil if the container is gone, or its interface has a master.
+func (in *inspection) arrive(from *statev1.Endpoint, port uint16) (vtep.Arrival, *overlaydv1.Step) {
+	p := vtep.Packet{Src: firstAddress(from), Dst: firstAddress(in.endpoint), Protocol: header.ProtoTCP, SrcPort: tracePort, DstPort: port}
+	var a vtep.Arrival
+	err := in.host.Deliver(&a, in.network, in.id, p.Bytes(0))
+	if err != nil || a.Container.Lost != nil || a.Container.Master != "" {
+		return a, nil
+	}
+	steps := verdict.At("", "a packet from "+convert.Title(from), deliver(&a)...)
+	return a, verdict.Last(steps)
+}
+
+// sendingFault returns the first step that drops a ping to one of the others, or nil.
+func (in *inspection) sendingFault() *overlaydv1.Step {
+	for _, o := range in.others {
+		p := vtep.Packet{Dst: firstAddress(o), Protocol: header.ProtoICMP}
+		d, err := in.host.Depart(in.network, in.id, p)
 		// One of the two containers may have just left.
 		if err != nil || d.Container.Lost != nil || d.Unanswered != forward.NotDropped && d.Way.NextHop == p.Dst {
 			continue
 		}
 		steps := leave(d, p)
-		if d.Way.Here && o.Node != e.Node { // on one host, a container may have two endpoints
+		if d.Way.Here && o.Node != in.endpoint.Node { // on one host, a container may have two endpoints
 			steps = append(steps, duplicate(d, p.Dst))
 		}
 		if s := verdict.Last(verdict.At("", "a packet to "+convert.Title(o), steps...)); s.Outcome == api.OutcomeDrops {
 			return s
 		}
 	}
-	// A port counts only if it is closed to all others: a firewall may well admit only some.
-	for _, l := range a.Stack.Listeners[:min(partners, len(a.Stack.Listeners))] {
-		open := func(o *statev1.Endpoint) bool {
-			_, s = arrive(o, l.At.Port())
-			return s.GetOutcome() != api.OutcomeDrops
-		}
-		if l.Takes(netip.AddrPortFrom(address(e), l.At.Port()), a.Container.Inside.Interface) && !slices.ContainsFunc(others, open) {
-			s.Place = fmt.Sprintf("a connection to its server on TCP port %d", l.At.Port())
-			return s
+	return nil
+}
+
+// closedToAll returns a step that drops connections to a port. It returns nil if any of the others gets through, because a firewall
+// may admit only some on purpose.
+func (in *inspection) closedToAll(port uint16) (drop *overlaydv1.Step) {
+	for _, o := range in.others {
+		_, drop = in.arrive(o, port)
+		if drop.GetOutcome() != api.OutcomeDrops {
+			return nil
 		}
 	}
-	return nil
+	return drop
 }

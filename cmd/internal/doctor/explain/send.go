@@ -13,10 +13,10 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/trace"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/vtep"
@@ -51,22 +51,7 @@ func (w *walk) send(ctx context.Context, host Host, netns string, p vtep.Packet,
 	if w.egress != nil {
 		w.egress.observe(probe.Flow(), e.near.Request)
 	}
-	if !w.aside {
-		onBridge, inside := spotted(ctx, port, e.near.Answered || e.far.GetArrived())
-		out.Sightings = []*overlaydv1.Sighting{
-			{Node: w.self(), Place: client.Name, Seen: inside},
-			{Node: w.self(), Place: w.place(w.from), Seen: onBridge, Drop: reasonText(port.Dropped())},
-		}
-		if e.failed != nil && !inside {
-			out.Sightings[0].Drop = "its kernel: " + e.failed.Error()
-		}
-	}
-	out.Sightings = append(out.Sightings, e.far.GetSightings()...)
-	if e.unwatched != nil {
-		out.Sightings = append(out.Sightings, &overlaydv1.Sighting{
-			Node: w.nodeName(w.watched().Node), Place: w.container(w.watched()), Drop: "could not watch for it: " + e.unwatched.Error(),
-		})
-	}
+	w.addSightings(ctx, e, port, out)
 	e.conclude(out)
 	if verdict.Is(verdict.Last(out.Steps), cause.StepForwarded) {
 		w.beyond(ctx, e, out)
@@ -99,6 +84,26 @@ func (w *walk) send(ctx context.Context, host Host, netns string, p vtep.Packet,
 	}
 	e.concludeSize(out, size, w.place(w.from))
 	return nil
+}
+
+// addSightings lists where a real packet was seen, on this node and on the destination's. port has watched the client's bridge port.
+func (w *walk) addSightings(ctx context.Context, e *evidence, port *vtep.Spotter, out *overlaydv1.ExplainResponse) {
+	if !w.aside {
+		onBridge, inside := spotted(ctx, port, e.near.Answered || e.far.GetArrived())
+		out.Sightings = []*overlaydv1.Sighting{
+			{Node: w.self(), Place: w.container(w.from), Seen: inside},
+			{Node: w.self(), Place: w.place(w.from), Seen: onBridge, Drop: reasonText(port.Dropped())},
+		}
+		if e.failed != nil && !inside {
+			out.Sightings[0].Drop = "its kernel: " + e.failed.Error()
+		}
+	}
+	out.Sightings = append(out.Sightings, e.far.GetSightings()...)
+	if e.unwatched != nil {
+		out.Sightings = append(out.Sightings, &overlaydv1.Sighting{
+			Node: w.nodeName(w.watched().Node), Place: w.container(w.watched()), Drop: "could not watch for it: " + e.unwatched.Error(),
+		})
+	}
 }
 
 // watched returns the endpoint that should get the packet first.

@@ -162,8 +162,12 @@ func (d *Daemon) SetRoutes(onLink func(netip.Addr) bool, outside func(peer []net
 		var addresses []netip.Addr
 		reachable, failing := false, false
 		for _, c := range p.Candidates {
-			is := c.State == pathmtu.StateReachable.String()
-			addresses, reachable, failing = append(addresses, c.Remote), reachable || is, failing || !is
+			addresses = append(addresses, c.Remote)
+			if c.State == pathmtu.StateReachable.String() {
+				reachable = true
+			} else {
+				failing = true
+			}
 		}
 		if onLink != nil && failing && len(addresses) > 1 {
 			for _, a := range addresses {

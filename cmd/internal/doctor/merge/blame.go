@@ -101,13 +101,12 @@ func (m *merger) describe(k kind, node string, all []observation) *fault {
 	first := all[max(0, slices.IndexFunc(all, func(o observation) bool { return o.by.Node == node }))]
 	c := &fault{Finding: proto.CloneOf(first.Finding), kind: k}
 	c.Node, c.CutOff = node, k.cutsOff
-	var hears, isHeard bool
 	for _, o := range all {
-		c.SeenBy, c.peers = append(c.SeenBy, o.by.Node), append(c.peers, o.by.Node, o.Peer)
-		heard := o.by.Tested && o.Heard
-		hears, isHeard = hears || heard && o.by.Node == node, isHeard || heard && o.Peer == node
+		c.SeenBy = append(c.SeenBy, o.by.Node)
+		c.peers = append(c.peers, o.by.Node, o.Peer)
 	}
-	c.SeenBy, c.peers = sorted(c.SeenBy), slices.DeleteFunc(sorted(c.peers), func(p string) bool { return p == node })
+	c.SeenBy = sorted(c.SeenBy)
+	c.peers = slices.DeleteFunc(sorted(c.peers), func(p string) bool { return p == node })
 	peers, path := List(c.peers), "the path from "
 	labelled := peers
 	if first.by.Node == node {
@@ -120,19 +119,8 @@ func (m *merger) describe(k kind, node string, all []observation) *fault {
 		rejected := cause.NodeDownRejected.With(nil).Finding()
 		c.Cause, c.Problem, c.Effect, c.Remedy = rejected.Cause, rejected.Problem, "", rejected.Remedy
 	}
-	direction, down, unexamined := "between it and", "the host is down or disconnected", ""
-	switch {
-	case hears && !isHeard:
-		direction = "outbound to"
-	case isHeard && !hears:
-		direction = "inbound from"
-	}
-	if len(m.answered) == 1 { // one observer cannot tell these apart
-		down += ", or only the path to it is cut"
-	}
-	if m.answered[node] {
-		down = "the network between it and " + peers + " is down"
-	}
+	direction, down := brokenDirection(node, all), m.whatIsDown(node, peers)
+	unexamined := ""
 	if !m.answered[node] || !m.answered[c.peers[0]] {
 		unexamined = " (`overlayctl doctor --cluster` reads the firewalls of the other hosts too)"
 	}
@@ -150,4 +138,33 @@ func (m *merger) describe(k kind, node string, all []observation) *fault {
 	}
 	c.Problem, c.Effect, c.Remedy = fill(c.Problem, labelled), fill(c.Effect, peers), fill(c.Remedy, peers)
 	return c
+}
+
+// brokenDirection says in which direction the traffic of a node fails. A direction in which test packets were heard works.
+func brokenDirection(node string, all []observation) string {
+	var hears, isHeard bool
+	for _, o := range all {
+		if o.by.Tested && o.Heard {
+			hears = hears || o.by.Node == node
+			isHeard = isHeard || o.Peer == node
+		}
+	}
+	switch {
+	case hears && !isHeard:
+		return "outbound to"
+	case isHeard && !hears:
+		return "inbound from"
+	}
+	return "between it and"
+}
+
+// whatIsDown says whether an unreachable node is down, or the network that leads to it.
+func (m *merger) whatIsDown(node, peers string) string {
+	switch {
+	case m.answered[node]:
+		return "the network between it and " + peers + " is down"
+	case len(m.answered) == 1: // one observer cannot tell these apart
+		return "the host is down or disconnected, or only the path to it is cut"
+	}
+	return "the host is down or disconnected"
 }

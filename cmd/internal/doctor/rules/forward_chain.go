@@ -26,28 +26,47 @@ func forwardChain(s *facts.Snapshot, r *report) {
 	var blockers []firewall.Rule
 	blocked, accept := map[firewall.Rule][]string{}, map[firewall.Rule][]fix.Rule{}
 	for _, c := range crossings(s) {
-		device := strings.Replace(c.site.Device, "cali+", "cali*", 1)
-		out := firewall.Packet{In: c.site.Example.Name, Out: c.out.Name, Src: c.site.Container(), Dst: c.to}
-		back, allow := out.Answer(), []fix.Rule{{In: device, Out: c.out.Name}, {In: c.out.Name, Out: device, State: fix.Replies}}
-		if c.tunnel {
-			back.State, back.Reply, allow[1].State = firewall.New, false, ""
-			if fix.ManagerOf(s.Host.Firewall) == fix.Firewalld { // its policies match addresses, and not devices
-				cluster := []netip.Prefix{pool(c.site.Subnet)}
-				allow = []fix.Rule{{Src: cluster, Dst: cluster}}
-			}
-		}
-		for _, p := range []firewall.Packet{out, back} {
+		for _, p := range c.packets() {
 			result := s.Host.Firewall.Through(p, firewall.Prerouting, firewall.Forward)
-			if at := result.Rule; result.Dropped && (at.Number == 0 || c.tunnel) && !policyChain.MatchString(at.Chain) {
-				if blocked[at] == nil {
-					blockers = append(blockers, at)
-				}
-				blocked[at], accept[at] = append(blocked[at], "from "+p.In+" to "+p.Out), append(accept[at], allow...)
+			at := result.Rule
+			byChainPolicy := at.Number == 0
+			mayBeIntended := !byChainPolicy && !c.tunnel || policyChain.MatchString(at.Chain)
+			if !result.Dropped || mayBeIntended {
+				continue
 			}
+			if blocked[at] == nil {
+				blockers = append(blockers, at)
+			}
+			blocked[at] = append(blocked[at], "from "+p.In+" to "+p.Out)
+			accept[at] = append(accept[at], c.acceptRules(s.Host.Firewall)...)
 		}
 	}
 	for _, at := range blockers {
 		commands := fix.At(at).Allow(s.Files, accept[at]...)
 		r.add(cause.FirewallForward.With(args{"directions": merge.List(blocked[at]), "rule": at, "commands": commands}))
 	}
+}
+
+// packets returns a packet for each direction. A tunnel must let new connections in, but egress needs only the replies.
+func (c crossing) packets() []firewall.Packet {
+	out := firewall.Packet{In: c.site.Example.Name, Out: c.out.Name, Src: c.site.Container(), Dst: c.to}
+	back := out.Answer()
+	if c.tunnel {
+		back.State, back.Reply = firewall.New, false
+	}
+	return []firewall.Packet{out, back}
+}
+
+// acceptRules returns the rules that let those packets pass.
+func (c crossing) acceptRules(rules *firewall.Ruleset) []fix.Rule {
+	device := strings.Replace(c.site.Device, "cali+", "cali*", 1)
+	out, back := fix.Rule{In: device, Out: c.out.Name}, fix.Rule{In: c.out.Name, Out: device}
+	switch {
+	case !c.tunnel:
+		back.State = fix.Replies
+	case fix.ManagerOf(rules) == fix.Firewalld: // its policies match addresses, and not devices
+		cluster := []netip.Prefix{pool(c.site.Subnet)}
+		return []fix.Rule{{Src: cluster, Dst: cluster}}
+	}
+	return []fix.Rule{out, back}
 }

@@ -229,16 +229,11 @@ func setting(device string, size int, other fix.Fix) fix.Fix {
 // tunnels checks the VXLAN and IPIP devices of the host's namespace, as Flannel and Calico have them.
 func (s *sizes) tunnels() {
 	for i := range s.Host.Links {
-		l, lower := &s.Host.Links[i], s.uplink
+		l := &s.Host.Links[i]
 		if l.Overhead() == 0 || !l.Up {
 			continue
 		}
-		if l.VXLAN != nil {
-			if parent := s.Host.Link(l.VXLAN.Lower); parent != nil && parent.Name != lower.device {
-				lower = limit{parent.Name, parent.MTU}
-			}
-		}
-		size, o := s.under(lower, s.narrow)
+		size, o := s.under(s.underlayOf(l), s.narrow)
 		if size == 0 || l.MTU <= l.Fits(size) {
 			continue
 		}
@@ -257,6 +252,18 @@ func (s *sizes) tunnels() {
 		what := fmt.Sprintf("%s (MTU %d plus %d of headers)", l.Name, l.MTU, l.Overhead())
 		o.add(cause.TooWide, what, setting(l.Name, inner, lasting), commands...)
 	}
+}
+
+// underlayOf returns the device by which a tunnel sends: the one that it is bound to, or else the uplink.
+func (s *sizes) underlayOf(l *facts.Link) limit {
+	if l.VXLAN == nil {
+		return s.uplink
+	}
+	parent := s.Host.Link(l.VXLAN.Lower)
+	if parent == nil || parent.Name == s.uplink.device {
+		return s.uplink
+	}
+	return limit{parent.Name, parent.MTU}
 }
 
 // bridgeCommands clamps the connections between the ports of a bridge.

@@ -21,18 +21,22 @@ func networks(_ *facts.Snapshot, d *facts.Daemon, r *report) {
 		if n.MTU > 0 && !n.MTU.CarriesIPv6() {
 			r.add(cause.MTUSmall.With(args{"network": n.Name, "mtu": int(n.MTU)})).Network = n.Name
 		}
-		if n.MTUDerived {
-			continue
+		if !n.MTUDerived {
+			fixedMTU(d, n, r)
 		}
-		for _, p := range d.Paths {
-			room := p.OverlayMTU
-			if n.Sealed {
-				room -= mtu.SealLen
-			}
-			if p.Problem == "" && p.OverlayMTU > 0 && room < n.MTU && slices.Contains(p.Networks, n.Name) {
-				found := cause.MTUFixed.With(args{"network": n.Name, "mtu": int(n.MTU), "peer": label(d, p.Peer), "size": int(room)})
-				r.add(found).Network = n.Name
-			}
+	}
+}
+
+// fixedMTU reports each working path that is too narrow for the configured MTU of a network.
+func fixedMTU(d *facts.Daemon, n facts.DaemonNetwork, r *report) {
+	for _, p := range d.Paths {
+		room := p.OverlayMTU
+		if n.Sealed {
+			room -= mtu.SealLen
+		}
+		if p.Problem == "" && p.OverlayMTU > 0 && room < n.MTU && slices.Contains(p.Networks, n.Name) {
+			found := cause.MTUFixed.With(args{"network": n.Name, "mtu": int(n.MTU), "peer": label(d, p.Peer), "size": int(room)})
+			r.add(found).Network = n.Name
 		}
 	}
 }

@@ -25,25 +25,28 @@ func spoofed(c *scene) {
 		return
 	}
 	byInode := c.ByInode()
-	for from, b := range batches(c, 3, func(d *facts.KernelDrop) *facts.Namespace {
-		port := c.in.Link(d.Device)
-		if port == nil || d.EtherType == unix.ETH_P_ARP || !d.Source.IsGlobalUnicast() {
-			return nil
-		}
-		from := byInode[port.Peer.Namespace]
-		end := from.Link(port.Peer.Index)
-		if end == nil || from.Role != facts.Container || from.Changing {
-			return nil
-		}
-		// Its first address is the registered one. Packets from that are dropped for other reasons.
-		isRegisteredSource := func(p netip.Prefix) bool { return p.Addr() == d.Source && (p == end.Address() || p.Addr().Is6()) }
-		if slices.ContainsFunc(end.Addresses, isRegisteredSource) {
-			return nil
-		}
-		return from
-	}) {
+	for from, b := range batches(c, 3, func(d *facts.KernelDrop) *facts.Namespace { return c.spoofer(d, byInode) }) {
 		if c.age(b) <= freshFor && !c.known(check, b) { // the guard does what it should, so it is no loss
 			c.add(api.WeightRisk, cause.SourceIPSpoofed.With(args{"container": c.title(from), "address": b[0].Source}), b, from.Name)
 		}
 	}
+}
+
+// spoofer returns the container that has sent a dropped packet from an address that is not registered for it, or nil.
+func (c *scene) spoofer(d *facts.KernelDrop, byInode map[uint64]*facts.Namespace) *facts.Namespace {
+	port := c.in.Link(d.Device)
+	if port == nil || d.EtherType == unix.ETH_P_ARP || !d.Source.IsGlobalUnicast() {
+		return nil
+	}
+	from := byInode[port.Peer.Namespace]
+	end := from.Link(port.Peer.Index)
+	if end == nil || from.Role != facts.Container || from.Changing {
+		return nil
+	}
+	// Its first address is the registered one. Packets from that are dropped for other reasons.
+	isRegisteredSource := func(p netip.Prefix) bool { return p.Addr() == d.Source && (p == end.Address() || p.Addr().Is6()) }
+	if slices.ContainsFunc(end.Addresses, isRegisteredSource) {
+		return nil
+	}
+	return from
 }

@@ -18,32 +18,8 @@ var _ = onLosses(func(d *facts.KernelDrop) bool {
 // tooBig reports packets above the MTU of a device. A router tells the sender, so only repeated drops there are a fault. Bridges
 // and veths tell nobody.
 func tooBig(c *scene) {
-	type narrow struct {
-		in     *facts.Namespace
-		link   *facts.Link
-		routed bool
-	}
 	byInode := c.ByInode()
-	for n, b := range batches(c, 2, func(d *facts.KernelDrop) narrow {
-		n := narrow{c.in, c.in.Link(d.Device), d.Reason == "PKT_TOO_BIG" || strings.Contains(d.Function, "fragment")}
-		switch {
-		case c.own(d): // the probes of the path MTU
-			return narrow{}
-		case n.routed:
-			n.link = c.in.Link(cmp.Or(d.Route, d.Device))
-			if n.link == nil || d.Count < 3 || d.Last.Sub(d.First) < time.Second/2 {
-				return narrow{}
-			}
-			return n
-		case n.link != nil && !strings.Contains(d.Function, "br_"):
-			n.in = byInode[n.link.Peer.Namespace]
-			n.link = n.in.Link(n.link.Peer.Index)
-		}
-		if n.link == nil || d.Length <= n.link.MTU+header.EthernetLen+header.VLANLen { // the device was down, or its MTU has been raised
-			return narrow{}
-		}
-		return n
-	}) {
+	for n, b := range batches(c, 2, func(d *facts.KernelDrop) narrowDevice { return c.tooNarrowFor(d, byInode) }) {
 		if c.follows("too_big", b, "container_mtu", "bridge_wide", "tunnel_wide", "mtu") {
 			continue
 		}
@@ -62,4 +38,35 @@ func tooBig(c *scene) {
 		a["by_route"] = b[0].Length <= n.link.MTU
 		c.add(c.weigh(b, false), cause.TooBigRouted.With(a), b)
 	}
+}
+
+// narrowDevice is a device whose MTU a packet has exceeded.
+type narrowDevice struct {
+	in     *facts.Namespace
+	link   *facts.Link
+	routed bool // the IP stack has dropped the packet, and not a bridge or a veth
+}
+
+// tooNarrowFor returns the device that has caused a drop, or the zero value if the drop shows no fault.
+func (c *scene) tooNarrowFor(d *facts.KernelDrop, byInode map[uint64]*facts.Namespace) narrowDevice {
+	if c.own(d) { // the probes of the path MTU
+		return narrowDevice{}
+	}
+	if d.Reason == "PKT_TOO_BIG" || strings.Contains(d.Function, "fragment") {
+		out := c.in.Link(cmp.Or(d.Route, d.Device))
+		repeated := d.Count >= 3 && d.Last.Sub(d.First) >= time.Second/2
+		if out == nil || !repeated {
+			return narrowDevice{}
+		}
+		return narrowDevice{in: c.in, link: out, routed: true}
+	}
+	n := narrowDevice{in: c.in, link: c.in.Link(d.Device)}
+	if n.link != nil && !strings.Contains(d.Function, "br_") { // a veth checks the MTU of its other end
+		n.in = byInode[n.link.Peer.Namespace]
+		n.link = n.in.Link(n.link.Peer.Index)
+	}
+	if n.link == nil || d.Length <= n.link.MTU+header.EthernetLen+header.VLANLen { // the device was down, or its MTU has been raised
+		return narrowDevice{}
+	}
+	return n
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/merge"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/forward"
 )
 
@@ -21,21 +21,7 @@ var _ = register(last, scenes(nil, unanswered))
 // unanswered reports TCP connections that keep timing out while this host drops none of their packets. It cannot tell where the
 // loss is, so any finding that may be the cause replaces it.
 func unanswered(c *scene) {
-	const manyPorts, manyAddresses = 4, 8 // more are a scan, or a crawler
-	if len(c.Stalls) > manyAddresses {
-		return
-	}
-	var open []facts.Stall
-	for _, s := range c.Stalls {
-		// The probes judge peers and named hosts, and overlayd's other addresses are former ones.
-		probed := slices.ContainsFunc(s.Ports, c.ownPort) || c.host && c.probed(s.Remote)
-		if probed || len(s.Ports) == 0 || len(s.Ports) > manyPorts {
-			continue
-		}
-		if c.stalled(s) && !c.accounted(s) {
-			open = append(open, s)
-		}
-	}
+	open := c.stallsWithoutCause()
 	if len(open) == 0 {
 		return
 	}
@@ -67,6 +53,25 @@ func unanswered(c *scene) {
 		maps.Copy(a, dropArgs(own))
 	}
 	c.add(c.weighStall(worst), id.With(a), nil, subjects...)
+}
+
+// stallsWithoutCause returns the stalls that are no scan, and that nothing else accounts for. The worst comes first.
+func (c *scene) stallsWithoutCause() (open []facts.Stall) {
+	const manyPorts, manyAddresses = 4, 8 // more are a scan, or a crawler
+	if len(c.Stalls) > manyAddresses {
+		return nil
+	}
+	for _, s := range c.Stalls {
+		// The probes judge peers and named hosts, and overlayd's other addresses are former ones.
+		probed := slices.ContainsFunc(s.Ports, c.ownPort) || c.host && c.probed(s.Remote)
+		if probed || len(s.Ports) == 0 || len(s.Ports) > manyPorts {
+			continue
+		}
+		if c.stalled(s) && !c.accounted(s) {
+			open = append(open, s)
+		}
+	}
+	return open
 }
 
 func (c *scene) stallArgs(s facts.Stall) args {

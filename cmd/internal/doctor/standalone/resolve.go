@@ -156,6 +156,7 @@ func (e *end) askServers(ctx context.Context, c *dns.ClientConfig, name string) 
 	return l
 }
 
+// ask tries the names at one server until it gets an address. It asks only for the family of the client's source address, if any.
 func (e *end) ask(ctx context.Context, server netip.Addr, names []string) lookup {
 	l, client := lookup{server: server}, dns.Client{Timeout: queryTime}
 	kinds := map[int][]uint16{0: {dns.TypeA, dns.TypeAAAA}, 32: {dns.TypeA}, 128: {dns.TypeAAAA}}[e.source.BitLen()]
@@ -166,15 +167,24 @@ func (e *end) ask(ctx context.Context, server netip.Addr, names []string) lookup
 				return lookup{server: server}
 			}
 			l.code = cmp.Or(dns.RcodeToString[res.Rcode], "an error")
-			for _, record := range res.Answer {
-				if t := record.Header().Rrtype; t == dns.TypeA || t == dns.TypeAAAA {
-					l.address, err = netip.ParseAddr(dns.Field(record, 1))
-					if err == nil {
-						return l
-					}
-				}
+			l.address = firstAddress(res.Answer)
+			if l.address.IsValid() {
+				return l
 			}
 		}
 	}
 	return l
+}
+
+// firstAddress returns the address of the first A or AAAA record. The result may be invalid.
+func firstAddress(records []dns.RR) netip.Addr {
+	for _, record := range records {
+		if t := record.Header().Rrtype; t != dns.TypeA && t != dns.TypeAAAA {
+			continue
+		}
+		if a, err := netip.ParseAddr(dns.Field(record, 1)); err == nil {
+			return a
+		}
+	}
+	return netip.Addr{}
 }

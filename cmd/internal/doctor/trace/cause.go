@@ -148,6 +148,12 @@ func (s *scene) inBridge() *overlaydv1.Step {
 	if b.out != nil {
 		return s.drops(cause.StepBridge, args)
 	}
+	return s.noBridgePort(args)
+}
+
+// noBridgePort returns the step for a frame whose destination the bridge does not know. It names the ports that may have led there.
+func (s *scene) noBridgePort(args cause.Args) *overlaydv1.Step {
+	b := s.bridge
 	var down []string
 	for _, d := range s.place.sorted() {
 		if d.bridge == b.device && !(d.up && d.carrier) {
@@ -270,7 +276,7 @@ func (s *scene) inRouting() *overlaydv1.Step {
 	if k == nil {
 		return nil
 	}
-	src, dst := s.flow.Src.Addr(), k.after.Dst.Addr()
+	src := s.flow.Src.Addr()
 	switch {
 	case errors.Is(s.failed, unix.EADDRINUSE),
 		errors.Is(s.failed, unix.EADDRNOTAVAIL) && s.place.owner(src) != nil,
@@ -283,18 +289,7 @@ func (s *scene) inRouting() *overlaydv1.Step {
 	case k.in != nil && k.in.kind != "loopback" && s.place.owner(src) != nil && s.fits("IP_LOCAL_SOURCE"):
 		return s.drops(cause.StepOwnSource, cause.Args{"device": s.place.owner(src).name})
 	case k.in != nil && !k.route.local && !k.forwards && s.fits("IP_INADDRERRORS"):
-		key := "net.ipv4.ip_forward"
-		if dst.Is6() {
-			key = "net.ipv6.conf.all.forwarding"
-		}
-		if k.onlyHere {
-			key = "net/ipv4/conf/" + k.in.name + "/forwarding" // a device's name may have dots
-		}
-		args := cause.Args{"device": k.in.name, "key": key, "sysctl": verdict.Sysctl(key, 1, s.place.command)}
-		if !s.place.isHost() {
-			return s.drops(cause.StepNotARouter, args)
-		}
-		return s.drops(cause.StepForwardingOff, args)
+		return s.forwardingOff()
 	case k.noRoute != nil && s.fits("IP_INNOROUTES", "IP_OUTNOROUTES", "IP_INADDRERRORS"):
 		return s.unrouted()
 	case k.ipsec && (s.because("XFRM_POLICY") || errors.Is(s.failed, unix.EPERM) && s.drop == nil):
@@ -303,6 +298,23 @@ func (s *scene) inRouting() *overlaydv1.Step {
 		return s.drops(cause.StepIPsecNoState, nil)
 	}
 	return nil
+}
+
+// forwardingOff returns the step for a packet that is not for this place, which does not forward.
+func (s *scene) forwardingOff() *overlaydv1.Step {
+	k := s.stack
+	key := "net.ipv4.ip_forward"
+	switch {
+	case k.onlyHere:
+		key = "net/ipv4/conf/" + k.in.name + "/forwarding" // a device's name may have dots
+	case k.after.Dst.Addr().Is6():
+		key = "net.ipv6.conf.all.forwarding"
+	}
+	args := cause.Args{"device": k.in.name, "key": key, "sysctl": verdict.Sysctl(key, 1, s.place.command)}
+	if !s.place.isHost() {
+		return s.drops(cause.StepNotARouter, args)
+	}
+	return s.drops(cause.StepForwardingOff, args)
 }
 
 // unrouted returns the step for a failed route lookup.

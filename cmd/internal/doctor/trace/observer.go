@@ -186,11 +186,8 @@ func (o *Observer) poll() {
 	slices.SortStableFunc(batch, func(a, b sighting) int { return cmp.Compare(a.at, b.at) })
 	o.unclaimed = nil
 	for _, s := range batch {
-		if s.Protocol == protoNeighbor {
-			for _, t := range o.tracks {
-				t.keep(s)
-			}
-		} else if !slices.ContainsFunc(o.tracks, func(t *Track) bool { return t.claim(s) }) && !s.again {
+		taken := o.offer(s)
+		if !taken && !s.again {
 			o.unclaimed = append(o.unclaimed, s)
 			o.noteOpening(&s)
 		}
@@ -198,6 +195,17 @@ func (o *Observer) poll() {
 	for _, t := range o.tracks {
 		t.keepDrops(drops)
 	}
+}
+
+// offer gives a sighting to the first track that claims it, and reports whether it was taken. All tracks get neighbour traffic.
+func (o *Observer) offer(s sighting) bool {
+	if s.Protocol != protoNeighbor {
+		return slices.ContainsFunc(o.tracks, func(t *Track) bool { return t.claim(s) })
+	}
+	for _, t := range o.tracks {
+		t.keep(s)
+	}
+	return true
 }
 
 func (o *Observer) read(batch []sighting, fd int, p *Place) []sighting {

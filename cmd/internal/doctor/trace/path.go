@@ -18,7 +18,10 @@ func (t *Track) path(l leg) (steps []*overlaydv1.Step) {
 	add := func(s *sighting, check, format string, args ...any) {
 		steps = append(steps, t.at(s.device.place.Name, verdict.Passes(check, fmt.Sprintf(format, args...), "")))
 	}
-	var entry, previous *sighting // into the present place, and of the last step
+	var (
+		entry    *sighting // where the packet entered the present place
+		previous *sighting // the sighting of the last step
+	)
 	for i, s := range l {
 		name := s.device.name
 		sentInTunnel := previous != nil && previous.outer.valid() && previous.out
@@ -44,17 +47,22 @@ func (t *Track) path(l leg) (steps []*overlaydv1.Step) {
 		default:
 			add(s, "forward", "forwards %s from %s to %s", what, entry.device.name, name)
 		}
-		before := t.flow
-		if previous != nil {
-			before = previous.Flow
-		}
-		if previous != nil || s.role == request && t.origin != nil {
-			byProxy := t.relays(s.device.place) && previous != nil && previous.token != s.token
-			verdict.Last(steps).Reason = translation(before, s.Flow, byProxy)
-		}
+		verdict.Last(steps).Reason = t.translationSince(previous, s)
 		previous = s
 	}
 	return steps
+}
+
+// translationSince says how NAT or a proxy has changed a packet since the previous step. previous is nil for the first step.
+func (t *Track) translationSince(previous, s *sighting) string {
+	switch {
+	case previous != nil:
+		byProxy := t.relays(s.device.place) && previous.token != s.token
+		return translation(previous.Flow, s.Flow, byProxy)
+	case s.role == request && t.origin != nil: // the client is here, so the flow of its socket is known
+		return translation(t.flow, s.Flow, false)
+	}
+	return ""
 }
 
 func (p *packet) tunnel() string {

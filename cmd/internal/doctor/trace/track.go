@@ -268,15 +268,9 @@ func (t *Track) leg(r role, about Flow) (l leg) {
 			all = append(all, &t.sightings[i])
 		}
 	}
-	stray := func(s *sighting) bool {
-		d := s.device
-		unwatchedPeer := d.kind == "veth" && d.peer == nil && !d.place.isHost() // as on overlayd's bridges
-		flooded := d.kind == "bridge" || d.peer != nil && d.peer.bridge != nil || unwatchedPeer
-		forOtherMAC := !s.out && !s.addressed
-		return flooded && forOtherMAC && d.bridge == nil && d.place.owner(s.Dst.Addr()) == nil
-	}
 	for i, s := range all {
-		if stray(s) || s.out && slices.ContainsFunc(all, func(o *sighting) bool { return o.device == s.device.peer && stray(o) }) {
+		floodedAtPeer := func(o *sighting) bool { return o.device == s.device.peer && o.isFloodedCopy() }
+		if s.isFloodedCopy() || s.out && slices.ContainsFunc(all, floodedAtPeer) {
 			continue
 		}
 		// It ends at the owner of its address, unless NAT or a proxy sends it on.
@@ -286,6 +280,17 @@ func (t *Track) leg(r role, about Flow) (l leg) {
 		}
 	}
 	return l
+}
+
+// isFloodedCopy reports whether a bridge has delivered the packet to a place that has neither its MAC nor its IP destination.
+func (s *sighting) isFloodedCopy() bool {
+	d := s.device
+	if s.out || s.addressed || d.bridge != nil {
+		return false
+	}
+	unwatchedPeer := d.kind == "veth" && d.peer == nil && !d.place.isHost() // as on overlayd's bridges
+	fromBridge := d.kind == "bridge" || d.peer != nil && d.peer.bridge != nil || unwatchedPeer
+	return fromBridge && d.place.owner(s.Dst.Addr()) == nil
 }
 
 func (l leg) last() *sighting {
