@@ -69,7 +69,7 @@ type Monitor struct {
 	untraced string // why tracer stays nil
 	reader   reader
 	known    map[uint64]Namespace
-	created  map[uint64]time.Time // of the known namespaces; zero = unknown
+	created  map[uint64]time.Time // when each known namespace was created; zero = unknown
 	tallies  map[uint64]*tally
 	flows    flows
 	listed   time.Time // when the namespaces were

@@ -157,7 +157,7 @@ func socketCounts(sockstat string) (tcp, timeWait, udp int) {
 }
 
 // way looks up the route of a packet that arrived on a device, or that is sent here if ingress is 0.
-func (in *inspector) way(from, to netip.Addr, ingress int) *facts.Way {
+func (in *inspector) way(from, to netip.Addr, ingress int) *facts.RouteLookup {
 	in.lookups++
 	if in.lookups > maxLookups {
 		return nil
@@ -172,11 +172,11 @@ func (in *inspector) way(from, to netip.Addr, ingress int) *facts.Way {
 		return nil
 	}
 	gateway, _ := netip.AddrFromSlice(routes[0].Gw)
-	return &facts.Way{Local: routes[0].Type == unix.RTN_LOCAL, Device: routes[0].LinkIndex, Gateway: gateway.Unmap()}
+	return &facts.RouteLookup{Local: routes[0].Type == unix.RTN_LOCAL, Device: routes[0].LinkIndex, Gateway: gateway.Unmap()}
 }
 
 // rejected adds the most specific route that fails in this way. The kernel's answer does not name it.
-func (in *inspector) rejected(to netip.Addr, errno unix.Errno) *facts.Way {
+func (in *inspector) rejected(to netip.Addr, errno unix.Errno) *facts.RouteLookup {
 	kinds := map[int]struct {
 		name  string
 		errno unix.Errno
@@ -195,7 +195,7 @@ func (in *inspector) rejected(to netip.Addr, errno unix.Errno) *facts.Way {
 			return true
 		})
 	}
-	way, bits := &facts.Way{Error: unix.ErrnoName(errno)}, -1
+	way, bits := &facts.RouteLookup{Error: unix.ErrnoName(errno)}, -1
 	for _, r := range in.rejects {
 		if dst := route.Destination(&r); kinds[r.Type].errno == errno && dst.Contains(to) && dst.Bits() > bits {
 			way.Reject, way.Protocol, bits = fmt.Sprint(kinds[r.Type].name, " ", dst), int(r.Protocol), dst.Bits()

@@ -7,8 +7,8 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/cni/pods"
 	"github.com/overlayd/overlayd/controlplane/api"
-	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/vtep"
 )
 

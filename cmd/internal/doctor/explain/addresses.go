@@ -9,7 +9,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/cni/pods"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/controlplane/api"
-	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
 // addresses are the source and the destination of a packet. An invalid one is left open.

@@ -15,10 +15,10 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/trace"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
-	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
-	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/probe"
@@ -54,7 +54,7 @@ func (w *walk) cross(ctx context.Context, host Host, d *vtep.Departure) {
 		w.unchecked = append(w.unchecked, "the underlay, because no test packets were exchanged")
 	}
 	if to := cmp.Or(path.Remote, peer); w.silent && carried.Check == "path" && carried.Outcome != api.OutcomePasses {
-		if way, err := trace.WayOf(path.Local, to, ""); err == nil { // otherwise the step says that there is no route
+		if way, err := trace.RouteOf(path.Local, to, ""); err == nil { // otherwise the step says that there is no route
 			carried = unreached(carried, way, w.peerName(peer), cmp.Or(path.Local, d.Source))
 		}
 	}
@@ -109,7 +109,7 @@ func (w *walk) addArrival(host Host, peer netip.Addr, res *peerv1.ArriveResponse
 }
 
 // unreached adds this host's route to the step for a peer that answers nothing. local is this host's address.
-func unreached(s *overlaydv1.Step, way *trace.Way, peer string, local netip.Addr) *overlaydv1.Step {
+func unreached(s *overlaydv1.Step, way *trace.RouteChoice, peer string, local netip.Addr) *overlaydv1.Step {
 	if way.Unresolved {
 		id, args := way.Unanswered()
 		args["enter"] = ""

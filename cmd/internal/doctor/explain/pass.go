@@ -16,9 +16,9 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/trace"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
-	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/holders"
@@ -173,12 +173,12 @@ func (w *walk) leaveCluster(p vtep.Packet, r *vtep.Passage, source netip.Addr) {
 	out := verdict.Passes("pass", "", "the destination is outside of the cluster, so the trace ends here")
 	w.egress = &egress{step: out, device: r.Way.Device}
 	w.egress.from(source)
-	way, err := trace.WayOf(netip.Addr{}, p.Dst, "")
+	way, err := trace.RouteOf(netip.Addr{}, p.Dst, "")
 	if err == nil && way.Device == r.Way.Device {
 		out.Reason = way.String() + "; " + out.Reason
 	}
 	w.inRoutes(out)
-	if w.aside && !r.Own {
+	if w.foreignBridge && !r.Own {
 		w.inRoutes(verdict.Unknown(cause.StepNotMasqueraded, cause.Args{"source": p.Src}))
 	}
 	w.unchecked = append(w.unchecked, fmt.Sprintf("the way from %s to %v, and the server there", w.self(), p.Dst))
@@ -200,7 +200,7 @@ func (w *walk) intoNetwork(p vtep.Packet, device string) []*overlaydv1.Step {
 			}
 		}
 	}
-	way, err := trace.WayOf(netip.Addr{}, p.Dst, "")
+	way, err := trace.RouteOf(netip.Addr{}, p.Dst, "")
 	if err != nil || way.Device != device || way.Gateway.IsValid() {
 		return nil
 	}
@@ -238,7 +238,7 @@ func notRouted(err error, to netip.Addr) *overlaydv1.Step {
 // diverted returns the step at which a routing rule, such as a VPN's, takes a packet for a container away from it. That is the reply
 // if the request came in on a device, and otherwise the request to a published port.
 func (w *walk) diverted(device string, p vtep.Packet, r *vtep.Passage) []*overlaydv1.Step {
-	astray := func(way *trace.Way, err error) bool {
+	astray := func(way *trace.RouteChoice, err error) bool {
 		if err != nil || !way.ByRule() {
 			return false
 		}
@@ -249,12 +249,13 @@ func (w *walk) diverted(device string, p vtep.Packet, r *vtep.Passage) []*overla
 		in = ""
 	}
 	if device != "" {
-		if back, err := trace.WayOf(server, p.Src, in); astray(back, err) && back.Device != device && back.Device != link.BridgeOf(device) {
+		back, err := trace.RouteOf(server, p.Src, in)
+		if astray(back, err) && back.Device != device && back.Device != link.BridgeOf(device) {
 			return []*overlaydv1.Step{verdict.OfReply(back.Diverts("", verdict.OnHost), p.Protocol)}
 		}
 	}
 	if to := w.inside(vtep.Packet{Dst: server}); to != nil && r.Led.IsValid() && !w.Cluster.Tables().Network(to.Network).GetIngress() {
-		if there, err := trace.WayOf(p.Src, server, r.Stack.Request.Packet.In); astray(there, err) {
+		if there, err := trace.RouteOf(p.Src, server, r.Stack.Request.Packet.In); astray(there, err) {
 			return []*overlaydv1.Step{there.Diverts(w.container(to), verdict.OnHost)}
 		}
 	}

@@ -9,8 +9,8 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/discovery/catalog"
 	"github.com/overlayd/overlayd/controlplane/api"
-	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 // maxPairs is how many pairs of replicas one request follows.

@@ -13,10 +13,10 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/trace"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
-	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
-	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/vtep"
@@ -88,7 +88,7 @@ func (w *walk) send(ctx context.Context, host Host, netns string, p vtep.Packet,
 
 // addSightings lists where a real packet was seen, on this node and on the destination's. port has watched the client's bridge port.
 func (w *walk) addSightings(ctx context.Context, e *evidence, port *vtep.Spotter, out *overlaydv1.ExplainResponse) {
-	if !w.aside {
+	if !w.foreignBridge {
 		onBridge, inside := spotted(ctx, port, e.near.Answered || e.far.GetArrived())
 		out.Sightings = []*overlaydv1.Sighting{
 			{Node: w.self(), Place: w.container(w.from), Seen: inside},

@@ -12,9 +12,9 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
-	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/internal/policy"
@@ -27,13 +27,13 @@ type walk struct {
 	req      *overlaydv1.ExplainRequest
 	from, to *statev1.Endpoint
 	addresses
-	steps     []*overlaydv1.Step
-	unchecked []string
-	silent    bool              // the destination's node does not answer
-	aside     bool              // the packet leaves the client by another program's bridge
-	gateway   *statev1.Endpoint // the container to which the client routes the packet; may be nil
-	egress    *egress           // nil = the packet is not predicted to leave the cluster here
-	hops      uint32            // as in the request of a peer
+	steps         []*overlaydv1.Step
+	unchecked     []string
+	silent        bool              // the destination's node does not answer
+	foreignBridge bool              // the packet leaves the client by another program's bridge
+	gateway       *statev1.Endpoint // the container to which the client routes the packet; may be nil
+	egress        *egress           // nil = the packet is not predicted to leave the cluster here
+	hops          uint32            // the field Hops of the peer's request
 }
 
 // here adds steps at a place on this node.
@@ -220,7 +220,7 @@ func (w *walk) depart(ctx context.Context, host Host, network string, d *vtep.De
 	case d.Sibling != "":
 		w.here(place, strays(d, p.Dst))
 	case d.HostDevice != "":
-		w.aside = !pods.Is(w.from)
+		w.foreignBridge = !pods.Is(w.from)
 		w.pass(ctx, host, d.HostDevice, p)
 	default:
 		w.carry(ctx, host, network, d)

@@ -65,13 +65,13 @@ func TestUnderlay(t *testing.T) {
 func TestUnreached(t *testing.T) {
 	a, p := netip.MustParseAddr, netip.MustParsePrefix
 	for _, c := range []struct {
-		way            trace.Way
+		way            trace.RouteChoice
 		outcome, words string
 	}{
-		{trace.Way{Route: p("192.0.2.0/24"), Address: p("192.0.2.200/24"), Unresolved: true}, api.OutcomeDrops, "the mask of 192.0.2.200/24 is too wide"},
-		{trace.Way{Route: p("192.0.2.0/24"), Unresolved: true}, api.OutcomeDrops, "lacks a gateway"},
-		{trace.Way{Gateway: a("192.0.2.254"), Unresolved: true}, api.OutcomeDrops, "192.0.2.254 does not answer ARP"},
-		{trace.Way{Gateway: a("192.0.2.254")}, api.OutcomeUnknown, "gateway 192.0.2.254 on eth0 h1 cannot be asked from here, so run `overlayctl doctor`"},
+		{trace.RouteChoice{Route: p("192.0.2.0/24"), Address: p("192.0.2.200/24"), Unresolved: true}, api.OutcomeDrops, "the mask of 192.0.2.200/24 is too wide"},
+		{trace.RouteChoice{Route: p("192.0.2.0/24"), Unresolved: true}, api.OutcomeDrops, "lacks a gateway"},
+		{trace.RouteChoice{Gateway: a("192.0.2.254"), Unresolved: true}, api.OutcomeDrops, "192.0.2.254 does not answer ARP"},
+		{trace.RouteChoice{Gateway: a("192.0.2.254")}, api.OutcomeUnknown, "gateway 192.0.2.254 on eth0 h1 cannot be asked from here, so run `overlayctl doctor`"},
 	} {
 		c.way.To, c.way.Device = a("192.0.2.1"), "eth0"
 		s := unreached(verdict.Unknown(cause.StepPeerSilent, nil), &c.way, "h1", a("192.0.2.130"))

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/vtep"
@@ -16,7 +16,7 @@ import (
 
 // Daemon is what overlayd knows of its host.
 type Daemon struct {
-	Port      uint16 // of VXLAN
+	Port      uint16 // the UDP port of VXLAN
 	Addresses []netip.Addr
 	Features  []vtep.Feature
 	Networks  []DaemonNetwork
@@ -156,7 +156,7 @@ func Probed(paths []vtep.PathStatus) map[netip.Addr]Measured {
 }
 
 // SetRoutes fills OnLink and Outside for the Paths that need them. Either function may be nil.
-func (d *Daemon) SetRoutes(onLink func(netip.Addr) bool, outside func(peer []netip.Addr) (problem, remedy string)) {
+func (d *Daemon) SetRoutes(onLink func(netip.Addr) bool, outside func(peer []netip.Addr) (problem, fix string)) {
 	d.OnLink, d.Outside = map[netip.Addr]bool{}, map[netip.Addr]Cause{}
 	for _, p := range d.Paths {
 		var addresses []netip.Addr
@@ -175,8 +175,8 @@ func (d *Daemon) SetRoutes(onLink func(netip.Addr) bool, outside func(peer []net
 			}
 		}
 		if outside != nil && failing && !reachable {
-			if problem, remedy := outside(addresses); problem != "" {
-				d.Outside[p.Peer] = Cause{problem, remedy}
+			if problem, fix := outside(addresses); problem != "" {
+				d.Outside[p.Peer] = Cause{problem, fix}
 			}
 		}
 	}

@@ -14,7 +14,7 @@ type Evidence struct {
 	Ended time.Time
 	// Untraced says why there are only counters, and no Drops. It is empty if the kernel's drops were traced.
 	Untraced string    `json:",omitempty"`
-	Losses   []*Losses `json:",omitempty"` // of the namespaces that have any
+	Losses   []*Losses `json:",omitempty"` // one for each namespace with losses
 }
 
 // Losses is the evidence of one network namespace.
@@ -28,7 +28,7 @@ type Losses struct {
 	Stalls   []Stall           `json:",omitempty"`
 	HalfOpen []HalfOpen        `json:",omitempty"`
 	Ports    []PortUse         `json:",omitempty"`
-	Filters  []Filter          `json:",omitempty"` // of the devices that have drops
+	Filters  []Filter          `json:",omitempty"` // the filters on the devices that have drops
 	Settings map[string]string `json:",omitempty"` // sysctls, by their dotted names
 }
 
@@ -75,12 +75,12 @@ type Rise struct {
 // KernelDrop is a traced drop, with the routes that its flow has at Evidence.Ended.
 type KernelDrop struct {
 	kerneldrops.Drop
-	Way  *Way `json:",omitempty"` // as the packet would take it; nil = not looked up
-	Back *Way `json:",omitempty"` // to its source
+	Way  *RouteLookup `json:",omitempty"` // the route that the packet would take; nil = not looked up
+	Back *RouteLookup `json:",omitempty"` // the route to its source
 }
 
-// Way is the result of a route lookup.
-type Way struct {
+// RouteLookup is the result of a route lookup.
+type RouteLookup struct {
 	Error string `json:",omitempty"` // such as ENETUNREACH
 	// Reject is the route that causes the error, such as "blackhole 10.0.0.0/8", and Protocol the program that added it.
 	Reject   string     `json:",omitempty"`
@@ -104,20 +104,20 @@ type Socket struct {
 // Stall describes the TCP connections with one address that get no answers, or lose many segments.
 type Stall struct {
 	Remote  netip.Addr
-	Ports   []uint16      // of the servers, sorted
+	Ports   []uint16      // the servers' ports, sorted
 	Inbound bool          `json:",omitempty"` // the servers are in this namespace
 	Opening int           `json:",omitempty"` // connections that have repeated their SYN
 	Stuck   int           `json:",omitempty"` // established connections that have repeated a segment three times
-	Small   int           `json:",omitempty"` // of Stuck: their data fits any MTU
+	Small   int           `json:",omitempty"` // the Stuck connections whose data fits any MTU
 	Idle    time.Duration `json:",omitempty"` // the shortest pause of the Small ones before they sent that data
 	Reopens bool          `json:",omitempty"` // the server has answered a new SYN
-	Silent  bool          `json:",omitempty"` // it has not
+	Silent  bool          `json:",omitempty"` // the server has not answered a new SYN
 	Ended   bool          `json:",omitempty"` // the Opening ones have ended during the window, perhaps with success
 	Lossy   Share         `json:",omitzero"`  // the repeated bytes of slow connections that repeat many
 	Working int           `json:",omitempty"` // other connections with these servers
 	Tries   int           `json:",omitempty"` // the most timeouts in a row
 	Process string        `json:",omitempty"`
-	Way     *Way          `json:",omitempty"`
+	Way     *RouteLookup  `json:",omitempty"`
 }
 
 // AfterPause reports whether all connections of a client are stuck on a small request that followed a pause.
@@ -134,7 +134,7 @@ func (s *Stall) Doubtful() bool { return s.Ended || s.Opening == 1 && s.Tries ==
 type HalfOpen struct {
 	Remote netip.Addr
 	Local  netip.AddrPort
-	Way    *Way `json:",omitempty"` // of the SYN-ACK
+	Way    *RouteLookup `json:",omitempty"` // the route of the SYN-ACK
 }
 
 // PortUse counts the ephemeral ports that the connections to one server occupy. For UDP, Remote is invalid.

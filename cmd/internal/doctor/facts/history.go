@@ -21,6 +21,6 @@ type Event struct {
 type Resolver struct {
 	Address                           netip.Addr
 	Queries, Late, Unanswered, Failed uint64 // see upstream.Counts
-	Lost                              uint64 // of Unanswered: no other server answered either
+	Lost                              uint64 // the Unanswered queries that no other server answered either
 	Names                             int    // different names that were not answered in time, up to 8
 }

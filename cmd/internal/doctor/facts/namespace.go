@@ -25,9 +25,9 @@ const (
 // Namespace is a network namespace.
 type Namespace struct {
 	Inode uint64
-	Path  string // of its file; "" for the host, and if the file is not visible
+	Path  string // the namespace's file; "" for the host, and if the file is not visible
 	Role  Role
-	Name  string // of the container, the pod or the network
+	Name  string // the name of the container, the pod or the network
 	// Managed says that the namespace is attached to one of overlayd's networks.
 	Managed bool `json:",omitempty"`
 	// Changing says that a container started or stopped during the collection. For other roles it is about the tunnels.
@@ -35,9 +35,9 @@ type Namespace struct {
 
 	Links []Link // by index
 	// These are empty for the role Network, and if the namespace cannot be entered.
-	Routes    []Route           `json:",omitempty"` // of the main table
+	Routes    []Route           `json:",omitempty"` // only the main table
 	Neighbors []Neighbor        `json:",omitempty"`
-	FDB       []FDBEntry        `json:",omitempty"` // of VXLAN devices
+	FDB       []FDBEntry        `json:",omitempty"` // only the entries of VXLAN devices
 	Firewall  *firewall.Ruleset `json:",omitempty"` // nil = not read
 }
 

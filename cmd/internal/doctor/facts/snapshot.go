@@ -80,7 +80,7 @@ type Remote struct {
 
 // Measured is the size of a path.
 type Measured struct {
-	Size     int // of the largest IP packet; 0 = nothing answers
+	Size     int // the largest IP packet that passes, in bytes; 0 = nothing answers
 	Method   string
 	Reported bool // a router reports larger packets
 }
@@ -115,7 +115,7 @@ type Diversion struct {
 	Route    Route
 	Link     int // the device that packets take instead
 	Table    int
-	Priority int // of the first rule for that table
+	Priority int // the priority of the first rule for that table
 }
 
 // IPsecPolicy is a policy without a mark that stops packets: it blocks them, or demands encryption while the host has no
@@ -129,7 +129,7 @@ type IPsecPolicy struct {
 // Swarm is a Swarm node whose advertised address belongs to a router. Its peers are those from the same pool of floating IPs.
 type Swarm struct {
 	Floating, Private netip.Addr
-	Port              uint16       // of VXLAN
+	Port              uint16       // the UDP port of VXLAN
 	Near              []netip.Addr // peers that are one router away
 	Silent            []netip.Addr // peers that do not answer
 }
@@ -138,7 +138,7 @@ type Swarm struct {
 type SwarmClaims struct {
 	Nodes  []SwarmNode  // those that are ready; a worker knows only the managers
 	Peers  []netip.Addr // the addresses that nodes advertise in gossip
-	Silent []netip.Addr // of both, those that do not answer on the port of gossip
+	Silent []netip.Addr // the addresses in Nodes and Peers that do not answer on the port of gossip
 }
 
 // SwarmNode is a node with the address at which the Swarm sees it.

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
-	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 // Sort orders events by their start.

@@ -77,7 +77,7 @@ func (r *record) observe(now time.Time, all []Observation) {
 		o.Cause.Args, o.Subject = clipAll(o.Cause.Args), clip(o.Subject, maxName)
 		t := o.topic()
 		if p := r.ongoing[key{t, o.Subject}]; p != nil {
-			r.goOn(now, p, o)
+			r.prolong(now, p, o)
 			continue
 		}
 		if fresh[t] == nil {
@@ -104,8 +104,8 @@ func (r *record) adopt(o Observation) {
 	}
 }
 
-// goOn takes another observation of an episode.
-func (r *record) goOn(now time.Time, p *episode, o Observation) {
+// prolong takes another observation of an episode.
+func (r *record) prolong(now time.Time, p *episode, o Observation) {
 	e := p.event
 	p.last, p.seen = o, now
 	e.extend(now)
@@ -146,7 +146,7 @@ func (r *record) begin(now time.Time, t topic, fresh []Observation) {
 	shared := r.groupFor(now, recent, fresh)
 	for _, o := range fresh {
 		if p := r.ongoing[key{t, o.Subject}]; p != nil { // it is twice in this sample
-			r.goOn(now, p, o)
+			r.prolong(now, p, o)
 			continue
 		}
 		previous := recent.singles[o.Subject]

@@ -17,10 +17,10 @@ type Snapshot struct {
 
 // Peer is another VTEP.
 type Peer struct {
-	Name          string        // of its node, or else its address
+	Name          string        // the name of its node, or else its address
 	Down          string        // why it counts as unreachable; "" = it does not
 	Silent        time.Duration // since it last answered; 0 = unknown
-	Remote, Local netip.Addr    // of the path; invalid unless the peer answers on it
+	Remote, Local netip.Addr    // the ends of the path; invalid unless the peer answers on it
 	Device        string
 	PathMTU       int // 0 = not proven, or the search is running
 }

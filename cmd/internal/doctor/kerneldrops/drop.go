@@ -19,7 +19,7 @@ type Drop struct {
 	Ingress    int    `json:"ingress,omitempty"`     // the index of the device that received it; 0 if it was sent here
 	Route      int    `json:"route,omitempty"`       // the index of its route's device: loopback for local delivery, 0 before routing
 	Reason     string `json:"reason"`                // the kernel's name without SKB_DROP_REASON_, or Unspecified
-	Function   string `json:"function,omitempty"`    // of the kernel
+	Function   string `json:"function,omitempty"`    // the kernel function that dropped it
 
 	EtherType uint16 `json:"ether_type,omitempty"`
 	Protocol  uint8  `json:"protocol,omitempty"`

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
-	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 // observation is a symptom with its observer.

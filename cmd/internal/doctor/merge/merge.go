@@ -11,13 +11,13 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/controlplane/api"
-	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 type merger struct {
 	answered map[string]bool // the nodes that have sent a report
-	pairs    map[string]int  // with how many others each node has a symptom
+	pairs    map[string]int  // for each node, the number of other nodes with which it has a symptom
 	causes   []*fault
 }
 

@@ -27,7 +27,7 @@ func TestSwarmClaims(t *testing.T) {
 			claims(nil, nil)(s)
 			db, server := s.Inner[2], ip("10.0.1.77")
 			db.Neighbors = []facts.Neighbor{{Link: 2, Address: server, State: unix.NUD_FAILED}}
-			lossesOf(s, db).Stalls = []facts.Stall{{Remote: server, Ports: []uint16{80}, Opening: 2, Way: &facts.Way{Device: 2}}}
+			lossesOf(s, db).Stalls = []facts.Stall{{Remote: server, Ports: []uint16{80}, Opening: 2, Way: &facts.RouteLookup{Device: 2}}}
 			rose(s, db, counter("TcpExtTCPTimeouts"), 2, 0)
 		}, "loss swarm_address", "--advertise-addr"},
 		row{"the port is closed", claims(nil, seen), "loss swarm_address", "7946 does not answer"},

@@ -13,7 +13,7 @@ import (
 func TestNeighborFailed(t *testing.T) {
 	failed := func(s snap, hop string, gateway bool, state int) *facts.KernelDrop {
 		d := dropped(s, &s.Host, "NEIGH_FAILED")
-		if d.Way = (&facts.Way{Device: eth0}); gateway {
+		if d.Way = (&facts.RouteLookup{Device: eth0}); gateway {
 			d.Way.Gateway = ip(hop)
 		} else {
 			d.Destination = ip(hop)
@@ -26,7 +26,7 @@ func TestNeighborFailed(t *testing.T) {
 		row{"the network hides a LAN", func(s snap) {
 			web := s.Inner[0]
 			d := dropped(s, web, "NEIGH_FAILED")
-			d.Destination, d.Way = ip("192.0.2.9"), &facts.Way{Device: 2}
+			d.Destination, d.Way = ip("192.0.2.9"), &facts.RouteLookup{Device: 2}
 			web.Managed, web.Neighbors = true, []facts.Neighbor{{Link: 2, Address: d.Destination, State: unix.NUD_FAILED}}
 		}, "loss subnet_overlap", "192.0.2.1/24 on the host's device eth0"},
 		row{"a neighbour", func(s snap) { failed(s, "192.0.2.9", false, unix.NUD_INCOMPLETE) }, "loss neighbor_failed", "192.0.2.9"},

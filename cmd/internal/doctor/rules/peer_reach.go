@@ -32,21 +32,21 @@ func (l *link) reach() {
 	failedTest := !l.local.Tested.IsZero() && len(l.path.Tests) > 0 && l.path.Tests[0].Back == 0 // probes may take longer to give up
 	failsBothPlanes := failedTest && n.Contact > facts.Answers
 	reportedDown := n.Down && !l.has(pathmtu.StateReachable)
-	dark := l.silent() || noRoute || failsBothPlanes || reportedDown
+	unreachable := l.silent() || noRoute || failsBothPlanes || reportedDown
 	alive := n.Contact == facts.Answers || n.Contact == facts.NotContacted && n.Alive
-	if l.outside() || l.localCause(dark, alive) || dark && l.nat() {
+	if l.outside() || l.localCause(unreachable, alive) || unreachable && l.nat() {
 		return
 	}
 	switch problem := cmp.Or(l.peer.Problem, Silence(l.path.Candidates)); {
-	case dark && n.Contact == facts.Refuses:
+	case unreachable && n.Contact == facts.Refuses:
 		l.add(merge.Stopped, cause.NodeDownStopped.With(l.ports()))
-	case dark && n.Contact == facts.Hangs:
+	case unreachable && n.Contact == facts.Hangs:
 		l.add(merge.Hung, cause.NodeDownHung.With(l.ports()))
-	case dark && n.Contact == facts.Pings:
+	case unreachable && n.Contact == facts.Pings:
 		l.add(merge.Filtered, cause.NodeDownFiltered.With(l.ports()))
-	case dark && n.Contact == facts.Silent && n.Leads:
+	case unreachable && n.Contact == facts.Silent && n.Leads:
 		l.add(merge.Unreachable, cause.NodeDownLeader.With(args{"leader": n.Name}))
-	case dark && n.Contact == facts.Silent:
+	case unreachable && n.Contact == facts.Silent:
 		l.add(merge.Unreachable, cause.NodeDown.With(nil))
 	case l.silent() && alive && n.OtherPort != 0 && n.OtherPort != port:
 		l.add(merge.OtherPort, cause.VXLANPortDiffers.With(args{"low": min(port, n.OtherPort), "high": max(port, n.OtherPort)}))
@@ -72,19 +72,19 @@ func (l *link) outside() bool {
 }
 
 // localCause reports whether this host itself keeps the peer from answering.
-func (l *link) localCause(dark, alive bool) bool {
+func (l *link) localCause(unreachable, alive bool) bool {
 	var found cause.Cause
-	if dark && !alive || allAre(l.path.Candidates, pathmtu.StateNoRoute) {
+	if unreachable && !alive || allAre(l.path.Candidates, pathmtu.StateNoRoute) {
 		found = l.local.route(l.ends(), l.daemon.Addresses)
 	}
-	if dark && !found.Found() {
+	if unreachable && !found.Found() {
 		ports := []service{{Protocol: "udp", Number: l.daemon.Port, Untracked: true}}
 		found = l.local.closed(cause.VXLANPortFirewall, l.ends(), ports...)
 		if found.Found() && l.node.Name != "" { // one fix opens all that a node needs
 			found = l.local.closed(cause.VXLANPortFirewall, l.ends(), append(ports, l.controlPorts()...)...)
 		}
 	}
-	if dark && !found.Found() {
+	if unreachable && !found.Found() {
 		found = l.local.ipsec(l.ends(), l.daemon.Port)
 	}
 	if l.peer.Filtered && !found.Found() {

@@ -9,7 +9,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/kerneldrops"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/merge"
-	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 )
 
 var _ = onLosses(func(d *facts.KernelDrop) bool { return kerneldrops.Queue(d.Reason) }, qdiscDrop)

@@ -9,7 +9,7 @@ import (
 func TestReversePathDrop(t *testing.T) {
 	filtered := func(s snap, errno string) *facts.KernelDrop {
 		d := dropped(s, &s.Host, "IP_RPFILTER")
-		d.Way, d.Back = &facts.Way{Error: errno}, &facts.Way{Device: eth0}
+		d.Way, d.Back = &facts.RouteLookup{Error: errno}, &facts.RouteLookup{Device: eth0}
 		return d
 	}
 	check(t,

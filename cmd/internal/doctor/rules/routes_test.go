@@ -36,7 +36,7 @@ func TestDefaultRoute(t *testing.T) {
 			l := s.Host.Link(eth0)
 			l.Autoconfigured, l.Addresses = false, append(l.Addresses, prefix("2001:db8:1::1/64"))
 			d := dropped(s, &s.Host, "IP_INNOROUTES")
-			d.Source, d.Destination, d.Way = ip("fd00::2"), ip("2001:db8::1"), &facts.Way{Error: "ENETUNREACH"}
+			d.Source, d.Destination, d.Way = ip("fd00::2"), ip("2001:db8::1"), &facts.RouteLookup{Error: "ENETUNREACH"}
 		}, "loss default_route", "accept_ra"},
 		row{"advertisements are accepted", func(s snap) { advertised(s, 2) }, "", ""},
 	)
@@ -62,7 +62,7 @@ func TestReplyRoute(t *testing.T) {
 	halfOpen := func(s snap, device int) {
 		web := s.Inner[0]
 		web.Links = append(web.Links, facts.Link{Index: 3, Name: "tun0", Kind: "tuntap"})
-		way := &facts.Way{Device: device, Gateway: ip("10.244.1.1")}
+		way := &facts.RouteLookup{Device: device, Gateway: ip("10.244.1.1")}
 		lossesOf(s, web).HalfOpen = []facts.HalfOpen{{Remote: client, Local: netip.MustParseAddrPort("10.244.1.2:80"), Way: way}}
 		rose(s, web, counter("TcpExtTCPTimeouts"), 2, 0)
 		s.Matches = map[netip.Addr]facts.Route{client: s.Host.Routes[0]}

@@ -194,7 +194,7 @@ func FuzzDiagnose(f *testing.F) {
 		addOverlay(s, "10.0.1.0/24")
 		s.Host.Firewall, s.Host.Link(eth0).MTU, s.Tunnels[0].Answered, s.Tables.Tracking.Collided = recorded(name), 1400, false, 1
 		for _, reason := range []string{"NETFILTER_DROP", "IP_RPFILTER", "IP_INNOROUTES", "PKT_TOO_BIG", "NEIGH_FAILED", "OTHERHOST", "TC_EGRESS", "NOMEM"} {
-			dropped(s, &s.Host, reason).Way = &facts.Way{Device: eth0}
+			dropped(s, &s.Host, reason).Way = &facts.RouteLookup{Device: eth0}
 		}
 		rose(s, &s.Host, facts.Counter{Name: facts.QueueDrops, Device: eth0}, 50, 60)
 		lossesOf(s, &s.Host).Stalls = []facts.Stall{{Remote: other, Ports: []uint16{80}, Opening: 2}}

@@ -49,7 +49,7 @@ func TestUnanswered(t *testing.T) {
 		row{"a client that gives up early", func(s snap) { x := stall(s, 1); x.Ended, x.Silent = true, true }, "loss unanswered", ""},
 		row{"egress without NAT", func(s snap) {
 			x := stall(s, 2)
-			x.Remote, x.Way = ip("203.0.113.9"), &facts.Way{Device: 2, Gateway: ip("10.244.1.1")}
+			x.Remote, x.Way = ip("203.0.113.9"), &facts.RouteLookup{Device: 2, Gateway: ip("10.244.1.1")}
 		}, "loss masquerade_missing", "10.244.1.0/24 of cni0"},
 		row{"the bridge has a new MAC address", func(s snap) {
 			stall(s, 2)

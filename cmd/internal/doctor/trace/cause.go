@@ -15,7 +15,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/merge"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
-	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/firewall"
 	"github.com/overlayd/overlayd/internal/fix"
@@ -139,7 +139,7 @@ func (s *scene) inBridge() *overlaydv1.Step {
 		return nil
 	case b.out != nil && b.out == b.in && !b.hairpin:
 		return s.drops(cause.StepBridgeHairpin, args)
-	case b.apart:
+	case b.isolated:
 		return s.drops(cause.StepBridgeIsolated, args)
 	}
 	if step := cmp.Or(s.dead(b.out), s.narrow(b.out)); step != nil {
@@ -305,7 +305,7 @@ func (s *scene) forwardingOff() *overlaydv1.Step {
 	k := s.stack
 	key := "net.ipv4.ip_forward"
 	switch {
-	case k.onlyHere:
+	case k.forwardsGlobally:
 		key = "net/ipv4/conf/" + k.in.name + "/forwarding" // a device's name may have dots
 	case k.after.Dst.Addr().Is6():
 		key = "net.ipv6.conf.all.forwarding"
@@ -420,7 +420,7 @@ func (s *scene) onExit() *overlaydv1.Step {
 		return step
 	}
 	if s.waits() {
-		way := cmp.Or(k.way, &Way{To: k.after.Dst.Addr(), Device: k.route.out.name, Gateway: k.route.gateway})
+		way := cmp.Or(k.way, &RouteChoice{To: k.after.Dst.Addr(), Device: k.route.out.name, Gateway: k.route.gateway})
 		id, args := way.Unanswered()
 		if id == cause.StepDefaultOnLink && !s.place.isHost() { // that fix is for a host
 			id = cause.StepHopSilentOnLink

@@ -75,7 +75,7 @@ func TestCause(t *testing.T) {
 		"a rule for ARP":           {func(s *scene) { s.flow.Protocol = protoNeighbor }, netfilter, "firewall", "for ARP"},
 		"conntrack":                {func(s *scene) { s.stack.tableFull = true }, netfilter, "conntrack", "full"},
 
-		"one device":    {func(s *scene) { s.stack.forwards, s.stack.onlyHere = false, true }, notLocal, "forward", "conf/cni0/forwarding"},
+		"one device":    {func(s *scene) { s.stack.forwards, s.stack.forwardsGlobally = false, true }, notLocal, "forward", "conf/cni0/forwarding"},
 		"not a router":  {func(s *scene) { s.stack.forwards, s.place.Path = false, "c" }, notLocal, "address", "does not forward"},
 		"rp_filter":     {func(s *scene) { s.stack.back = s.stack.route.out }, "IP_RPFILTER", "rp_filter", "uses eth0"},
 		"no route back": {healthy, "IP_RPFILTER", "rp_filter", "no route back"},
@@ -100,7 +100,7 @@ func TestCause(t *testing.T) {
 		"br_netfilter":     {func(s *scene) { bridging(s).rules = rule }, netfilter, "firewall", "br_netfilter"},
 		"STP":              {func(s *scene) { bridging(s) }, "BRIDGE_INGRESS_STP_STATE", "bridge", "not forwarding"},
 		"hairpin":          {func(s *scene) { b := bridging(s); b.out = b.in }, "", "bridge", "hairpin on"},
-		"isolated ports":   {func(s *scene) { bridging(s).apart = true }, "", "bridge", "isolated"},
+		"isolated ports":   {func(s *scene) { bridging(s).isolated = true }, "", "bridge", "isolated"},
 		"a known port":     {func(s *scene) { bridging(s) }, "", "bridge", "at the port veth-db"},
 		"no port":          {func(s *scene) { bridging(s).out = nil }, "", "bridge", "no FDB entry for the MAC"},
 

@@ -19,8 +19,8 @@ type Datagram struct {
 	VNI            uint32
 	SrcMAC, DstMAC addr.MAC
 
-	Size          int        // of a full-size ping in it, in bytes of IP; 0 = it has the test packet
-	Asker, Target netip.Addr // of a neighbour request in it; invalid = it has the test packet
+	Size          int        // the IP length of the full-size ping that it carries; 0 = it carries the test packet
+	Asker, Target netip.Addr // the addresses of the neighbour request that it carries; invalid = it carries the test packet
 	Encrypted     bool       // by IPsec, so that no equal packet can be injected
 }
 

@@ -8,7 +8,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
-	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/firewall"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
@@ -101,10 +101,10 @@ func (l leg) entry(p *Place) *device {
 }
 
 // way returns the route by which a packet leaves its last place, or nil.
-func (l leg) way() (w *Way) {
+func (l leg) way() (w *RouteChoice) {
 	d := l.last().device
 	_ = d.place.ns.Do(func() error { // the namespace may be gone
-		w = wayBy(l.last().handled(), l.entry(d.place), d)
+		w = routeBy(l.last().handled(), l.entry(d.place), d)
 		return nil
 	})
 	return w
@@ -113,7 +113,7 @@ func (l leg) way() (w *Way) {
 // diverted returns the step for a leg whose last device is the wrong one.
 func (t *Track) diverted(l leg) *overlaydv1.Step {
 	last := l.last()
-	return t.wrongWay(last.device.place, last.role, cmp.Or(l.way(), &Way{To: last.Dst.Addr(), Device: last.device.name}))
+	return t.wrongRoute(last.device.place, last.role, cmp.Or(l.way(), &RouteChoice{To: last.Dst.Addr(), Device: last.device.name}))
 }
 
 // divert ends the fate at a reply that leaves the watched places, though its client is here.

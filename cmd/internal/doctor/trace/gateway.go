@@ -89,11 +89,11 @@ func (t *Track) misrouted(s *scene) *overlaydv1.Step {
 	if port.bridge == nil || port.bridge == k.route.out || port == k.route.out {
 		return nil
 	}
-	return cmp.Or(s.dead(port.bridge), t.wrongWay(s.place, s.role, k.way))
+	return cmp.Or(s.dead(port.bridge), t.wrongRoute(s.place, s.role, k.way))
 }
 
-// wrongWay returns the step for a route that leads a request away from a local server, or a reply away from its client.
-func (t *Track) wrongWay(p *Place, r role, w *Way) *overlaydv1.Step {
+// wrongRoute returns the step for a route that leads a request away from a local server, or a reply away from its client.
+func (t *Track) wrongRoute(p *Place, r role, w *RouteChoice) *overlaydv1.Step {
 	d, server := t.observer.behind(p, w.To), ""
 	if d != nil && r != reply {
 		server = d.place.Name

@@ -25,7 +25,7 @@ func (t *Track) checkNeighbors(f *Fate, seen leg) {
 	}
 	var entry *netlink.Neigh
 	_ = sent.device.place.ns.Do(func() error { // the namespace may be gone
-		if way := wayBy(sent.handled(), nil, sent.device); way != nil {
+		if way := routeBy(sent.handled(), nil, sent.device); way != nil {
 			entry = neighbor(sent.device, cmp.Or(way.Gateway, way.To))
 		}
 		return nil

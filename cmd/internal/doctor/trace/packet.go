@@ -50,7 +50,7 @@ type packet struct {
 	Flow
 	kind           kind
 	token          uint32 // identifies an opening packet across NAT; the reply of TCP has it too
-	size           int    // of the IP packet, in bytes
+	size           int    // the length of the IP packet, in bytes
 	ttl            uint8
 	srcMAC, dstMAC addr.MAC
 	query          bool // it is a DNS query with the ID of a test packet

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
-	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 

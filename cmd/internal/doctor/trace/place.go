@@ -24,7 +24,7 @@ import (
 // Place is a network namespace of this host.
 type Place struct {
 	Name string // for steps, such as "container web"
-	Path string // of the namespace, or its name in `ip netns`; "" = the host's own
+	Path string // the namespace's file, or its name in `ip netns`; "" = the host's own
 
 	ns      namespace
 	inode   uint64
@@ -51,7 +51,7 @@ type device struct {
 	mtu         int
 	mac         addr.MAC
 	addresses   []netip.Prefix
-	bridge      *device        // of which it is a port
+	bridge      *device        // the bridge of which it is a port; may be nil
 	peer        *device        // the other end of a veth, if that is watched
 	vxlan       *netlink.Vxlan // nil for other kinds
 

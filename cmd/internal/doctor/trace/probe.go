@@ -26,7 +26,7 @@ type Probe struct {
 	*Track
 	fd     int
 	source netip.Addr // invalid = the kernel chooses
-	size   int        // of a ping, in bytes of IP; 0 = small
+	size   int        // the IP length of a ping, in bytes; 0 = small
 
 	failed   error // the socket's error
 	answered bool

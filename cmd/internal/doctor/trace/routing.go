@@ -15,29 +15,29 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
-	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	routes "github.com/overlayd/overlayd/internal/route"
 )
 
-// Way is the route of a packet, and the reason for it.
-type Way struct {
+// RouteChoice is the route of a packet, and the reason for it.
+type RouteChoice struct {
 	To         netip.Addr
 	Device     string
 	Gateway    netip.Addr   // invalid = To is on the link
-	Route      netip.Prefix // of the entry that matches
+	Route      netip.Prefix // the prefix of the entry that matches
 	Address    netip.Prefix // the device's address from which the kernel has made that entry; may be invalid
 	Table      int
 	Metric     int
 	Protocol   netlink.RouteProtocol // says who has added the entry
-	Next       *Way                  // the best route of the main table by another device; may be nil
-	Rule       *netlink.Rule         // that selects another table than main; may be nil
+	Next       *RouteChoice          // the best route of the main table by another device; may be nil
+	Rule       *netlink.Rule         // the rule that selects another table than main; may be nil
 	Main       netip.Prefix          // with Rule: the main table's route that it hides; invalid = at most a default route
 	Unresolved bool                  // the next hop does not answer ARP or neighbour discovery
 }
 
-// WayOf looks up a packet that comes in by a device, or that starts here if in is "". It acts in the namespace of the calling thread.
+// RouteOf looks up a packet that comes in by a device, or that starts here if in is "". It acts in the namespace of the calling thread.
 // src may be invalid.
-func WayOf(src, dst netip.Addr, in string) (*Way, error) {
+func RouteOf(src, dst netip.Addr, in string) (*RouteChoice, error) {
 	var from *device
 	if in != "" {
 		l, err := netlink.LinkByName(in)
@@ -55,7 +55,7 @@ func WayOf(src, dst netip.Addr, in string) (*Way, error) {
 	if err != nil {
 		return nil, err
 	}
-	w, family := &Way{To: dst, Device: out.Attrs().Name, Gateway: r.gateway, Table: r.table}, nl.GetIPFamily(dst.AsSlice())
+	w, family := &RouteChoice{To: dst, Device: out.Attrs().Name, Gateway: r.gateway, Table: r.table}, nl.GetIPFamily(dst.AsSlice())
 	if entry, err := askRoute(f, from, 0, unix.RTM_F_FIB_MATCH); err == nil {
 		w.Route = netip.PrefixFrom(dst, entry.bits).Masked()
 		w.Metric, w.Protocol = entry.metric, entry.protocol
@@ -85,7 +85,7 @@ func WayOf(src, dst netip.Addr, in string) (*Way, error) {
 }
 
 // nextBest returns the route that would match without those of one device, or nil.
-func nextBest(all []netlink.Route, dst netip.Addr, except int) *Way {
+func nextBest(all []netlink.Route, dst netip.Addr, except int) *RouteChoice {
 	others := slices.DeleteFunc(slices.Clone(all), func(r netlink.Route) bool {
 		return r.LinkIndex == except || !routes.Destination(&r).Contains(dst)
 	})
@@ -99,15 +99,15 @@ func nextBest(all []netlink.Route, dst netip.Addr, except int) *Way {
 	if err != nil { // it has several next hops, or none
 		return nil
 	}
-	return &Way{To: dst, Device: out.Attrs().Name, Route: routes.Destination(&best), Metric: best.Priority}
+	return &RouteChoice{To: dst, Device: out.Attrs().Name, Route: routes.Destination(&best), Metric: best.Priority}
 }
 
-// wayBy returns the route by which a packet has left on a device. It returns nil if the lookup leads elsewhere, as it may without the
+// routeBy returns the route by which a packet has left on a device. It returns nil if the lookup leads elsewhere, as it may without the
 // packet's mark. It acts in the namespace of the calling thread.
-func wayBy(f Flow, in, out *device) *Way {
-	w, err := WayOf(f.Src.Addr(), f.Dst.Addr(), nameOf(in))
+func routeBy(f Flow, in, out *device) *RouteChoice {
+	w, err := RouteOf(f.Src.Addr(), f.Dst.Addr(), nameOf(in))
 	if err != nil { // NAT may have changed the source
-		w, err = WayOf(netip.Addr{}, f.Dst.Addr(), "")
+		w, err = RouteOf(netip.Addr{}, f.Dst.Addr(), "")
 	}
 	if err != nil || w.Device != out.name && w.Device != nameOf(out.bridge) {
 		return nil
@@ -173,11 +173,11 @@ func selecting(rules []netlink.Rule, table int, src, dst netip.Addr, in string) 
 }
 
 // ByRule reports whether policy routing has chosen the route.
-func (w *Way) ByRule() bool {
+func (w *RouteChoice) ByRule() bool {
 	return !slices.Contains([]int{unix.RT_TABLE_UNSPEC, unix.RT_TABLE_MAIN, unix.RT_TABLE_LOCAL}, w.Table)
 }
 
-func (w *Way) name() string {
+func (w *RouteChoice) name() string {
 	switch {
 	case !w.Route.IsValid():
 		return "the route"
@@ -188,7 +188,7 @@ func (w *Way) name() string {
 }
 
 // origin returns a clause that says why the route exists, or "".
-func (w *Way) origin() string {
+func (w *RouteChoice) origin() string {
 	switch {
 	case w.Address.IsValid():
 		return fmt.Sprint("; that route comes from the address ", w.Address)
@@ -205,7 +205,7 @@ func (w *Way) origin() string {
 }
 
 // String returns clauses such as "the route 192.0.2.0/24 leads to eth0", with the reasons. It returns "" for nil.
-func (w *Way) String() string {
+func (w *RouteChoice) String() string {
 	if w == nil {
 		return ""
 	}
@@ -252,7 +252,7 @@ func selector(r *netlink.Rule) string {
 }
 
 // ip returns the command for the routes of the way's family.
-func (w *Way) ip() string {
+func (w *RouteChoice) ip() string {
 	if w.To.Is6() {
 		return "ip -6"
 	}
@@ -261,7 +261,7 @@ func (w *Way) ip() string {
 
 // Diverts returns the step for a packet that takes this way by mistake, and misses a container. That is "" for a reply. command wraps
 // a command line so that it runs in the namespace.
-func (w *Way) Diverts(container string, command func(string) string) *overlaydv1.Step {
+func (w *RouteChoice) Diverts(container string, command func(string) string) *overlaydv1.Step {
 	id := cause.StepWrongRoute
 	args := cause.Args{"container": container, "device": w.Device, "destination": w.To, "route": w, "enter": command(""), "ip": w.ip()}
 	if w.ByRule() {
@@ -277,7 +277,7 @@ func (w *Way) Diverts(container string, command func(string) string) *overlaydv1
 }
 
 // Unanswered returns the cause for a way whose next hop is not resolved. The caller adds the arguments "enter" and "what".
-func (w *Way) Unanswered() (cause.ID, cause.Args) {
+func (w *RouteChoice) Unanswered() (cause.ID, cause.Args) {
 	args := cause.Args{
 		"hop": cmp.Or(w.Gateway, w.To), "destination": w.To, "device": w.Device, "route": w, "address": w.Address, "six": w.To.Is6(),
 	}

@@ -48,19 +48,19 @@ type stackScene struct {
 	in      *device // nil = it starts here
 	after   Flow    // after DNAT
 	route   route
-	way     *Way // the reason for route; nil = it is local, or not known
+	way     *RouteChoice // the reason for route; nil = it is local, or not known
 	noRoute error
 	noRA    cause.Args // the result of IgnoresRA
 	rules   firewall.Result
 	dnat    *firewall.Rule // nil = none is known
 
-	forwards   bool
-	onlyHere   bool    // forwarding is on for the namespace, so only the device can have it off
-	rpFilter   bool    // the reverse path filter would drop it
-	back       *device // the device of the route to the source; nil = none
-	tableFull  bool    // the conntrack table is full
-	ipsec      bool    // a policy covers it
-	unresolved bool    // the next hop has no usable neighbour entry
+	forwards         bool
+	forwardsGlobally bool    // forwarding is on for the namespace, so only the device can have it off
+	rpFilter         bool    // the reverse path filter would drop it
+	back             *device // the device of the route to the source; nil = none
+	tableFull        bool    // the conntrack table is full
+	ipsec            bool    // a policy covers it
+	unresolved       bool    // the next hop has no usable neighbour entry
 
 	listens   bool
 	listeners []holders.Listener
@@ -69,19 +69,19 @@ type stackScene struct {
 
 // bridgeScene is what a bridge does with the frame.
 type bridgeScene struct {
-	device  *device
-	in      *device // the input port; nil = the bridge itself sends the frame
-	out     *device // the output port; nil = the FDB has none
-	hairpin bool    // the input port is in hairpin mode
-	apart   bool    // both ports are isolated
-	rules   firewall.Result
+	device   *device
+	in       *device // the input port; nil = the bridge itself sends the frame
+	out      *device // the output port; nil = the FDB has none
+	hairpin  bool    // the input port is in hairpin mode
+	isolated bool    // both ports are isolated
+	rules    firewall.Result
 }
 
 // tunnelScene is what a VXLAN device does with the frame.
 type tunnelScene struct {
 	device  *device
 	remotes []netip.Addr
-	vteps   []string // of all its FDB entries
+	vteps   []string // the remotes of all its FDB entries
 	proxied bool     // the device has a neighbour entry from which it answers the request
 }
 
@@ -217,7 +217,7 @@ func (s *scene) readBridge(bridge, in *device) {
 		}
 		return f
 	}
-	b.hairpin, b.apart = flags(in).Hairpin, flags(in).Isolated && flags(b.out).Isolated
+	b.hairpin, b.isolated = flags(in).Hairpin, flags(in).Isolated && flags(b.out).Isolated
 	calls := "bridge/bridge-nf-call-ip6tables"
 	if s.flow.Dst.Addr().Is4() {
 		calls = "bridge/bridge-nf-call-iptables"

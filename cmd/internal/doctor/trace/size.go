@@ -22,8 +22,8 @@ import (
 // Size is the result of a test with full-size packets.
 type Size struct {
 	Full    int   // in bytes of IP; 0 = the destination answers no ping, so nothing was tested
-	Largest int   // that passes; less than Full only if Lost is set
-	Lost    *Fate // of a full-size packet
+	Largest int   // the largest size that passes; less than Full only if Lost is set
+	Lost    *Fate // the fate of a full-size packet that was lost
 
 	Loss *overlaydv1.Step // set in place of Lost if a queue, a rate limit or chance loses the pings
 }

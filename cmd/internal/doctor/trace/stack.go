@@ -32,7 +32,7 @@ func (s *scene) readStack(in *device, client netip.AddrPort) {
 	k.forwards = sysctl("ipv6/conf/all/forwarding") != 0
 	if dst.Is4() && in != nil {
 		k.forwards = sysctl("ipv4/conf", in.name, "forwarding") != 0
-		k.onlyHere = sysctl("ipv4/ip_forward") != 0
+		k.forwardsGlobally = sysctl("ipv4/ip_forward") != 0
 	}
 	s.readRoute(s.flow)
 	s.readFirewall(client)
@@ -142,7 +142,7 @@ func (k *stackScene) throughHooks(rules *firewall.Ruleset, p firewall.Packet, fi
 
 // readNextHop finds out why the route was chosen, and whether its next hop is resolved.
 func (k *stackScene) readNextHop() {
-	k.way = wayBy(k.after, k.in, k.route.out)
+	k.way = routeBy(k.after, k.in, k.route.out)
 	if k.route.out.ethernet {
 		n := neighbor(k.route.out, k.nextHop())
 		k.unresolved = n != nil && n.State&(netlink.NUD_INCOMPLETE|netlink.NUD_FAILED) != 0

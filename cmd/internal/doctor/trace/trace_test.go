@@ -116,7 +116,7 @@ func TestDiverts(t *testing.T) {
 		{9, "10.244.2.0/24", "of table 9 leads to tun0 see `ip rule`"},
 		{unix.RT_TABLE_MAIN, "", "the route leads to tun0 see `ip route get 10.244.2.2`"},
 	} {
-		w := Way{To: dst, Device: "tun0", Table: c.table, Rule: selecting(rules, c.table, src, dst, "eth0")}
+		w := RouteChoice{To: dst, Device: "tun0", Table: c.table, Rule: selecting(rules, c.table, src, dst, "eth0")}
 		w.Main, _ = netip.ParsePrefix(c.main)
 		if s := w.Diverts("", new(Place).command); !strings.Contains(s.Reason+" "+s.Remedy, c.words) {
 			t.Errorf("table %d: %v", c.table, s)
@@ -160,8 +160,8 @@ func TestBeyondVeth(t *testing.T) {
 // TestUnanswered checks that a silent next hop comes with its route, and with the reason for that route.
 func TestUnanswered(t *testing.T) {
 	p := netip.MustParsePrefix
-	uplink := &Way{Route: p("0.0.0.0/0"), Device: "eth0", Metric: 100}
-	for words, w := range map[string]Way{
+	uplink := &RouteChoice{Route: p("0.0.0.0/0"), Device: "eth0", Metric: 100}
+	for words, w := range map[string]RouteChoice{
 		"over the default route on eth0 (metric 0 against 100)": {Route: uplink.Route, Next: uplink},
 		"run `ip route del default dev veth1`":                  {Route: uplink.Route, Next: uplink},
 		"has added that route (proto static)":                   {Route: p("10.0.0.0/8"), Next: uplink, Protocol: unix.RTPROT_STATIC},
@@ -235,7 +235,7 @@ func TestMisrouted(t *testing.T) {
 		{"0.0.0.0/0", w.uplink, cause.StepNoBridgeRoute},
 		{"10.244.1.0/25", w.uplink, cause.StepWrongRoute},
 	} {
-		way := &Way{To: toDB.Dst.Addr(), Device: c.out.name, Route: netip.MustParsePrefix(c.route)}
+		way := &RouteChoice{To: toDB.Dst.Addr(), Device: c.out.name, Route: netip.MustParsePrefix(c.route)}
 		step := w.misrouted(&scene{place: w.host, stack: &stackScene{way: way, route: route{out: c.out}}})
 		checkComplete(t, c.route, step)
 		if cause.Of(step).ID != c.want {
