@@ -31,6 +31,7 @@ func vxlanDrop(c *scene) {
 		ports, vnis = append(ports, fmt.Sprint(t.VXLAN.Port)), append(vnis, fmt.Sprint(t.VXLAN.VNI))
 	}
 	slices.Sort(ports)
+	ports = slices.Compact(ports)
 	for found, b := range c.byCause(3, func(d *facts.KernelDrop) cause.Cause { return c.vxlanFault(d, ports, vnis) }) {
 		if !c.r.explained("vxlan_drop", "tunnel_fdb", "tunnel_neighbor", "tunnel_mac", "tunnel_down") {
 			c.add(c.weigh(b, false), found, b)
@@ -52,7 +53,7 @@ func (c *scene) vxlanFault(d *facts.KernelDrop, ports, vnis []string) cause.Caus
 	case d.Reason == kerneldrops.NoSocket:
 		likelyVTEP := c.Remotes[d.Source] != nil || d.Count >= 3 && lasting
 		if c.host && !c.tunnelled(d) && likelyVTEP {
-			return cause.VXLANDropPort.With(args{"ports": merge.List(slices.Compact(ports))})
+			return cause.VXLANDropPort.With(args{"ports": merge.List(ports)})
 		}
 	case onVXLAN && noRemote:
 		// Other packets are the rest of a stopped container's traffic.
