@@ -70,7 +70,10 @@ func checkName(field, s string) *refusal {
 
 // isLabel reports whether s consists of 1 to maxName of these bytes, with no hyphen at either end.
 func isLabel(s, allowed string) bool {
-	return s != "" && len(s) <= maxName && s[0] != '-' && s[len(s)-1] != '-' && strings.Trim(s, allowed) == ""
+	if s == "" || len(s) > maxName {
+		return false
+	}
+	return s[0] != '-' && s[len(s)-1] != '-' && strings.Trim(s, allowed) == ""
 }
 
 // parseAddr parses a unicast address that is not link-local.

@@ -40,7 +40,11 @@ func assignedBySwarm(n *network) *refusal {
 }
 
 func checkIngress(m *statev1.Network, subnets []subnet) *refusal {
-	if m.Ingress && (!m.WayOut || m.ServiceAddresses || len(subnets) != 1 || !subnets[0].prefix.Addr().Is4() || subnets[0].gateway.IsValid()) {
+	if !m.Ingress {
+		return nil
+	}
+	oneIPv4Subnet := len(subnets) == 1 && subnets[0].prefix.Addr().Is4()
+	if !m.WayOut || m.ServiceAddresses || !oneIPv4Subnet || subnets[0].gateway.IsValid() {
 		return invalid("ingress", "an ingress network has one IPv4 subnet: leave out other subnets, --gateway, --internal and --service-addresses")
 	}
 	return nil

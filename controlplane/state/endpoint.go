@@ -165,12 +165,12 @@ func (e *endpoint) parseNames(name string, further []string) (bad *refusal) {
 	return cmp.Or(e.setName(name), bad)
 }
 
-func (e *endpoint) parseRights(allowed []string, stations [][]byte, router bool) *refusal {
+func (e *endpoint) parseRights(allowed []string, allowedMACs [][]byte, router bool) *refusal {
 	addresses, bad := parseAllowed("allow_addresses", allowed)
 	if bad != nil {
 		return bad
 	}
-	macs, bad := parseMACs("allow_macs", stations)
+	macs, bad := parseMACs("allow_macs", allowedMACs)
 	e.rights = granted{addresses: addresses, macs: macs, router: router}.rights()
 	return bad
 }
@@ -281,8 +281,12 @@ func (c *content) whole(e *endpoint) *refusal {
 	if len(ips) != len(seg.net.subnets) {
 		return invalid("ips", "there are %d for the %d subnets of network %s", len(ips), len(seg.net.subnets), seg.net.msg.Name)
 	}
-	if old := c.byID.find(e); old != nil && (old.network != e.network || old.ip4 != e.ip4 || old.ip6 != e.ip6 || old.mac != e.mac || old.name != e.name && c.clusterVersion < 2) {
-		return refuse(statev1.Error_KIND_CONFLICT, "id", "an endpoint keeps its network and addresses")
+	if old := c.byID.find(e); old != nil {
+		readdressed := old.network != e.network || old.ip4 != e.ip4 || old.ip6 != e.ip6 || old.mac != e.mac
+		renamedInVersion1 := old.name != e.name && c.clusterVersion < 2
+		if readdressed || renamedInVersion1 {
+			return refuse(statev1.Error_KIND_CONFLICT, "id", "an endpoint keeps its network and addresses")
+		}
 	}
 	return c.endpointConflict(e, ips)
 }

@@ -20,6 +20,7 @@ const (
 	MaxCollected = 4096
 )
 
+// addEndpoint validates a new endpoint, allocates what the command leaves open, and stores it. A refusal changes nothing.
 func (c *command) addEndpoint(k *statev1.AddEndpoint) *refusal {
 	seg, bad := c.knownNetwork("network", k.Network)
 	if bad != nil {
@@ -34,22 +35,51 @@ func (c *command) addEndpoint(k *statev1.AddEndpoint) *refusal {
 		return bad
 	}
 	e := &endpoint{network: seg.net.id, node: host.id, generation: 1, index: c.index, host: k.Host, spare: k.Spare}
+	if bad := c.setRequested(e, seg.net, k); bad != nil {
+		return bad
+	}
+	if bad := c.setAddresses(e, seg.net, k); bad != nil {
+		return bad
+	}
+	if bad := c.allocateIPs(e, seg.net); bad != nil {
+		return bad
+	}
+	e.id = c.newID("endpoint", func(id uint64) bool { return c.endpoint(id) != nil })
+	c.commitEndpoint(e)
+	return nil
+}
+
+// setRequested checks the kind of a new endpoint, and gives it the names, permissions and lease of the command.
+func (c *command) setRequested(e *endpoint, n *network, k *statev1.AddEndpoint) *refusal {
 	if e.host {
-		if bad := c.checkGatewayInterface(e, seg.net); bad != nil {
+		if bad := c.checkGatewayInterface(e, n); bad != nil {
 			return bad
 		}
 	}
-	if e.spare && (e.host || k.Name != "" || len(k.Aliases) > 0 || k.LeaseEnd != nil) {
+	named := k.Name != "" || len(k.Aliases) > 0
+	if e.spare && (e.host || named || k.LeaseEnd != nil) {
 		return invalid("spare", "a spare endpoint has no names or lease, and is not a gateway interface: leave these out")
 	}
-	if bad := cmp.Or(e.setName(k.Name), c.checkDots("aliases", k.Aliases), e.parseNames(k.Name, k.Aliases), e.parseRights(k.AllowAddresses, k.AllowMacs, k.Router), c.checkLease(e, k.LeaseEnd), e.parseIPs(k.Ips)); bad != nil {
+	return cmp.Or(
+		e.setName(k.Name),
+		c.checkDots("aliases", k.Aliases),
+		e.parseNames(k.Name, k.Aliases),
+		e.parseRights(k.AllowAddresses, k.AllowMacs, k.Router),
+		c.checkLease(e, k.LeaseEnd),
+	)
+}
+
+// setAddresses gives a new endpoint the requested IP addresses, and the requested or a generated MAC address. It then checks that the
+// endpoint conflicts with no other.
+func (c *command) setAddresses(e *endpoint, n *network, k *statev1.AddEndpoint) (bad *refusal) {
+	if bad := e.parseIPs(k.Ips); bad != nil {
 		return bad
 	}
 	var ips []netip.Addr // in the command's order, so that errors name the right element
 	for _, s := range k.Ips {
 		ips = append(ips, netip.MustParseAddr(s)) // validated by parseIPs
 	}
-	if bad := e.checkAssignable(seg.net, ips); bad != nil {
+	if bad := e.checkAssignable(n, ips); bad != nil {
 		return bad
 	}
 	if len(k.Mac) > 0 {
@@ -60,31 +90,30 @@ func (c *command) addEndpoint(k *statev1.AddEndpoint) *refusal {
 	if bad != nil {
 		return bad
 	}
-	if bad := c.endpointConflict(e, ips); bad != nil {
-		return bad
-	}
+	return c.endpointConflict(e, ips)
+}
 
-	// The request is valid. Allocate the addresses that it left open.
+// allocateIPs gives an endpoint an address in each subnet in which it has none. The pools advance only if all of them have a free
+// address, so this must be the last step of a command that can fail.
+func (c *command) allocateIPs(e *endpoint, n *network) *refusal {
 	found := map[*pool]netip.Addr{}
 	for _, p := range c.alloc.pools[e.network] {
 		if e.hasFamily(p.subnet.prefix.Addr()) {
 			continue
 		}
-		if seg.net.ofSwarm() {
-			return assignedBySwarm(seg.net)
+		if n.ofSwarm() {
+			return assignedBySwarm(n)
 		}
 		a, ok := p.find(c.content, e.network, p.next, func(attempt int) uint64 { return c.derive("address", attempt) })
 		if !ok {
-			return refuse(statev1.Error_KIND_EXHAUSTED, "ips", "no address of %v of network %s is free: remove endpoints that are not needed, or make a network with a larger subnet", p.subnet.prefix, seg.net.msg.Name)
+			return refuse(statev1.Error_KIND_EXHAUSTED, "ips", "no address of %v of network %s is free: remove endpoints that are not needed, or make a network with a larger subnet", p.subnet.prefix, n.msg.Name)
 		}
 		e.setIP(a)
 		found[p] = a
 	}
-	e.id = c.newID("endpoint", func(id uint64) bool { return c.endpoint(id) != nil })
 	for p, a := range found {
 		p.advance(a)
 	}
-	c.commitEndpoint(e)
 	return nil
 }
 
@@ -138,20 +167,11 @@ func (c *command) updateEndpoint(k *statev1.UpdateEndpoint) *refusal {
 	if bad != nil {
 		return bad
 	}
-	e := *old
-	if k.Aliases != nil {
-		if bad := c.checkDots("aliases.names", k.Aliases.Names); bad != nil {
-			return bad
-		}
-		e.aliases, bad = parseAliases("aliases.names", k.Aliases.Names)
-		if bad != nil {
-			return bad
-		}
+	e := *old // a refusal leaves the stored record unchanged
+	if bad := c.updateAliases(&e, k); bad != nil {
+		return bad
 	}
 	if k.Taken != nil {
-		if k.Aliases == nil {
-			e.aliases = aliases{} // they belonged to the previous container
-		}
 		if bad := c.takeEndpoint(&e, k.Taken); bad != nil {
 			return bad.under("taken")
 		}
@@ -163,6 +183,35 @@ func (c *command) updateEndpoint(k *statev1.UpdateEndpoint) *refusal {
 			return bad
 		}
 	}
+	if bad := e.updateRights(k); bad != nil {
+		return bad
+	}
+	if e.rights != old.rights {
+		if bad := cmp.Or(c.allowedConflict(&e), c.takenMAC(&e)); bad != nil {
+			return bad
+		}
+	}
+	c.changeEndpoint(old, &e)
+	return nil
+}
+
+// updateAliases replaces the aliases of e if k has a list. Otherwise it clears them if another container takes the endpoint.
+func (c *command) updateAliases(e *endpoint, k *statev1.UpdateEndpoint) (bad *refusal) {
+	if k.Aliases == nil {
+		if k.Taken != nil {
+			e.aliases = aliases{} // they belonged to the previous container
+		}
+		return nil
+	}
+	if bad := c.checkDots("aliases.names", k.Aliases.Names); bad != nil {
+		return bad
+	}
+	e.aliases, bad = parseAliases("aliases.names", k.Aliases.Names)
+	return bad
+}
+
+// updateRights replaces the anti-spoofing exceptions that are set in k. The caller checks them for conflicts.
+func (e *endpoint) updateRights(k *statev1.UpdateEndpoint) (bad *refusal) {
 	g := e.rights.granted()
 	if k.AllowAddresses != nil {
 		g.addresses, bad = parseAllowed("allow_addresses.prefixes", k.AllowAddresses.Prefixes)
@@ -180,12 +229,6 @@ func (c *command) updateEndpoint(k *statev1.UpdateEndpoint) *refusal {
 		g.router = *k.Router
 	}
 	e.rights = g.rights()
-	if e.rights != old.rights {
-		if bad := cmp.Or(c.allowedConflict(&e), c.takenMAC(&e)); bad != nil {
-			return bad
-		}
-	}
-	c.changeEndpoint(old, &e)
 	return nil
 }
 

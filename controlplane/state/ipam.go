@@ -260,7 +260,11 @@ func (al *allocator) restorePool(m *statev1.Pool) *refusal {
 		return invalid("next", "there are %d for the %d subnets of network %s", len(m.Next), len(pools), m.Network)
 	}
 	for i, p := range pools {
-		if p.taken == nil && m.Next[i] != 0 || p.taken != nil && (m.Next[i] < 1 || m.Next[i] > p.last()+1) {
+		inRange := m.Next[i] == 0 // a pool without a bitmap has no cursor
+		if p.taken != nil {
+			inRange = m.Next[i] >= 1 && m.Next[i] <= p.last()+1
+		}
+		if !inRange {
 			return invalid(element("next", i), "%d is out of range", m.Next[i])
 		}
 		p.next = m.Next[i]

@@ -119,8 +119,9 @@ func (c *command) changeNode(old, n *node) *refusal {
 
 // sameNode reports whether two records of a node have the same settings.
 func sameNode(a, b *statev1.Node) bool {
-	return a.Name == b.Name && a.Role == b.Role && a.Availability == b.Availability && slices.Equal(a.Addresses, b.Addresses) &&
-		a.ControlPort == b.ControlPort && a.GossipPort == b.GossipPort && a.VxlanPort == b.VxlanPort && bytes.Equal(a.PublicKey, b.PublicKey)
+	sameIdentity := a.Name == b.Name && a.Role == b.Role && bytes.Equal(a.PublicKey, b.PublicKey)
+	samePorts := a.ControlPort == b.ControlPort && a.GossipPort == b.GossipPort && a.VxlanPort == b.VxlanPort
+	return sameIdentity && samePorts && a.Availability == b.Availability && slices.Equal(a.Addresses, b.Addresses)
 }
 
 func (c *command) commitNode(n *node) {

@@ -112,6 +112,12 @@ func (c *command) setPolicies(k *statev1.SetPolicies) *refusal {
 	if count > maxPolicies {
 		return refuse(statev1.Error_KIND_EXHAUSTED, "put", "the cluster would have %d policies, and the limit is %d: remove or merge some", count, maxPolicies)
 	}
+	c.commitPolicies(put, remove)
+	return nil
+}
+
+// commitPolicies removes and stores validated policies, and records the changes for the replicas.
+func (c *command) commitPolicies(put, remove []*policy) {
 	for _, p := range remove {
 		c.dropPolicy(p)
 		c.deltas = append(c.deltas, p.removal(c.index))
@@ -120,7 +126,6 @@ func (c *command) setPolicies(k *statev1.SetPolicies) *refusal {
 		c.putPolicy(p)
 		c.deltas = append(c.deltas, &statev1.Delta{Index: c.index, Policy: proto.CloneOf(p.msg)})
 	}
-	return nil
 }
 
 // policyDifference returns the deltas from the policies of one content to those of another.

@@ -218,8 +218,9 @@ func readSnapshot(r io.Reader, public bool) (*restored, error) {
 
 // complete runs the checks that need the whole snapshot.
 func (x *restored) complete(public bool) error {
+	hasContent := x.nodes.Len() > 0 || x.networks.Len() > 0 || x.secrets != nil || x.index > 0
 	switch {
-	case x.clusterID == "" && (x.nodes.Len() > 0 || x.networks.Len() > 0 || x.secrets != nil || x.index > 0):
+	case x.clusterID == "" && hasContent:
 		return damaged("it names no cluster")
 	case x.clusterID != "" && x.managers == 0:
 		return damaged("it has no manager")

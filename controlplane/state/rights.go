@@ -44,8 +44,8 @@ func (g granted) list() []string {
 	return strings.Split(g.addresses, ",")
 }
 
-// stations returns the allowed MAC addresses.
-func (g granted) stations() (out []addr.MAC) {
+// allowedMACs returns the allowed MAC addresses.
+func (g granted) allowedMACs() (out []addr.MAC) {
 	for m := range slices.Chunk([]byte(g.macs), len(addr.MAC{})) {
 		out = append(out, addr.MAC(m))
 	}
@@ -53,7 +53,7 @@ func (g granted) stations() (out []addr.MAC) {
 }
 
 func (g granted) macList() (out [][]byte) {
-	for _, m := range g.stations() {
+	for _, m := range g.allowedMACs() {
 		out = append(out, m[:])
 	}
 	return out
@@ -77,14 +77,14 @@ func parseMACs(field string, list [][]byte) (string, *refusal) {
 
 // takenMAC checks whether another endpoint owns or is allowed one of e's MAC addresses.
 func (c *content) takenMAC(e *endpoint) *refusal {
-	more := e.rights.granted().stations()
+	more := e.rights.granted().allowedMACs()
 	for _, m := range more {
 		if other := c.byMAC.find(&endpoint{network: e.network, mac: m}); other != nil && other.id != e.id {
 			return refuse(statev1.Error_KIND_EXISTS, "allow_macs", "%v is the MAC address of endpoint %s: choose another one", m, other.label())
 		}
 	}
 	for _, other := range c.segments[e.network].allowed {
-		for _, m := range other.rights.granted().stations() {
+		for _, m := range other.rights.granted().allowedMACs() {
 			switch {
 			case other.id == e.id:
 			case m == e.mac:
@@ -146,34 +146,47 @@ func (c *content) allowedConflict(e *endpoint) *refusal {
 	}
 	n := c.segments[e.network].net
 	for _, p := range e.rights.prefixes() {
-		for _, s := range n.subnets {
-			if p.IsSingleIP() && s.prefix.Contains(p.Addr()) {
-				if why := s.reserved(p.Addr()); why != "" {
-					return invalid(field, "%v is %s %v: choose another address", p.Addr(), why, s.prefix)
-				}
-			}
-			if s.gateway.IsValid() && p.Contains(s.gateway) {
-				return invalid(field, "%v contains the gateway %v: choose a smaller prefix", p, s.gateway)
-			}
+		if bad := checkUnreserved(field, n, p); bad != nil {
+			return bad
 		}
 		if other, a := c.ownWithin(e, p); other != nil {
-			node := formatID(other.node)
-			if n := c.node(other.node); n != nil {
-				node = n.msg.Name
-			}
-			switch {
-			case other.isService():
-				return refuse(statev1.Error_KIND_EXISTS, field, "%v is the address of %s: choose another one", a, other.name)
-			case other.spare:
-				return refuse(statev1.Error_KIND_EXISTS, field, "%v is a spare address of node %s, reserved for its next "+
-					"container: try again, or choose another one", a, node)
-			case other.host:
-				return refuse(statev1.Error_KIND_EXISTS, field, "%v is the address of node %s itself on this network: try again, or choose another one", a, node)
-			}
-			return refuse(statev1.Error_KIND_EXISTS, field, "%v is the address of endpoint %s on node %s: choose another one, or remove that endpoint", a, other.label(), node)
+			return c.addressInUse(field, a, other)
 		}
 	}
 	return nil
+}
+
+// checkUnreserved refuses a prefix that contains a gateway of the network, or that is a single address which a subnet reserves.
+func checkUnreserved(field string, n *network, p netip.Prefix) *refusal {
+	for _, s := range n.subnets {
+		if p.IsSingleIP() && s.prefix.Contains(p.Addr()) {
+			if why := s.reserved(p.Addr()); why != "" {
+				return invalid(field, "%v is %s %v: choose another address", p.Addr(), why, s.prefix)
+			}
+		}
+		if s.gateway.IsValid() && p.Contains(s.gateway) {
+			return invalid(field, "%v contains the gateway %v: choose a smaller prefix", p, s.gateway)
+		}
+	}
+	return nil
+}
+
+// addressInUse returns the refusal of an address that belongs to the endpoint other.
+func (c *content) addressInUse(field string, a netip.Addr, other *endpoint) *refusal {
+	node := formatID(other.node)
+	if n := c.node(other.node); n != nil {
+		node = n.msg.Name
+	}
+	switch {
+	case other.isService():
+		return refuse(statev1.Error_KIND_EXISTS, field, "%v is the address of %s: choose another one", a, other.name)
+	case other.spare:
+		return refuse(statev1.Error_KIND_EXISTS, field, "%v is a spare address of node %s, reserved for its next "+
+			"container: try again, or choose another one", a, node)
+	case other.host:
+		return refuse(statev1.Error_KIND_EXISTS, field, "%v is the address of node %s itself on this network: try again, or choose another one", a, node)
+	}
+	return refuse(statev1.Error_KIND_EXISTS, field, "%v is the address of endpoint %s on node %s: choose another one, or remove that endpoint", a, other.label(), node)
 }
 
 // ownWithin returns another endpoint on e's network that has an address in p, and that address. It returns nil if there

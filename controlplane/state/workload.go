@@ -65,7 +65,10 @@ func (e *endpoint) parseWorkload(m *statev1.Endpoint) (bad *refusal) {
 		e.workload, bad = parseContainer(m.Container, m.Traits)
 		return bad
 	}
-	if m.Node != "" || m.Name != "" || m.Container != nil || m.Traits != nil || m.Host || m.Spare || m.LeaseEnd != nil || len(m.Aliases) > 0 {
+	onNode := m.Node != "" || m.Host || m.Spare
+	hasContainer := m.Container != nil || m.Traits != nil
+	named := m.Name != "" || len(m.Aliases) > 0
+	if onNode || hasContainer || named || m.LeaseEnd != nil {
 		return invalid("service", "a service has no node, container, lease or other name")
 	}
 	return e.parseService(m.Service).under("service")
