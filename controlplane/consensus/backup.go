@@ -84,38 +84,9 @@ func (u unlessDone) Write(b []byte) (int, error) {
 func readBackup(in io.Reader, state io.Writer) (m raft.SnapshotMeta, err error) {
 	sum := sha256.New()
 	r := bufio.NewReader(in)
-	line := func() (string, error) {
-		var b []byte
-		for len(b) < maxHeader {
-			c, err := r.ReadByte()
-			if err != nil {
-				return "", fmt.Errorf("it ends in its header: %w", noEOF(err))
-			}
-			b = append(b, c)
-			if c == '\n' {
-				sum.Write(b)
-				return string(b), nil
-			}
-		}
-		return "", errors.New("it is not an overlayd backup")
-	}
-	first, err := line()
+	m, err = readBackupHeader(r, sum)
 	if err != nil {
 		return m, err
-	}
-	var version int
-	if n, err := fmt.Sscanf(first, backupMagic+"%d\n", &version); n != 1 || err != nil {
-		return m, errors.New("it is not an overlayd backup")
-	}
-	if version != backupVersion {
-		return m, fmt.Errorf("it has format %d and this version of overlayd reads %d: use the version that wrote it, or a newer one", version, backupVersion)
-	}
-	second, err := line()
-	if err != nil {
-		return m, err
-	}
-	if n, err := fmt.Sscanf(second, backupHeader, &m.Index, &m.Term, &m.Size); n != 3 || err != nil || m.Size < 0 || m.Index == 0 || m.Term == 0 {
-		return m, errors.New("its header cannot be understood")
 	}
 	n, err := io.Copy(io.MultiWriter(state, sum), io.LimitReader(r, m.Size))
 	if err != nil {
@@ -136,6 +107,48 @@ func readBackup(in io.Reader, state io.Writer) (m raft.SnapshotMeta, err error) 
 	}
 	m.Version = raft.SnapshotVersionMax
 	return m, nil
+}
+
+// readBackupHeader reads the two lines that precede the state, and writes them to sum.
+func readBackupHeader(r *bufio.Reader, sum io.Writer) (m raft.SnapshotMeta, err error) {
+	first, err := readHeaderLine(r, sum)
+	if err != nil {
+		return m, err
+	}
+	var version int
+	if n, err := fmt.Sscanf(first, backupMagic+"%d\n", &version); n != 1 || err != nil {
+		return m, errors.New("it is not an overlayd backup")
+	}
+	if version != backupVersion {
+		return m, fmt.Errorf("it has format %d and this version of overlayd reads %d: use the version that wrote it, or a newer one", version, backupVersion)
+	}
+	second, err := readHeaderLine(r, sum)
+	if err != nil {
+		return m, err
+	}
+	fields, err := fmt.Sscanf(second, backupHeader, &m.Index, &m.Term, &m.Size)
+	plausible := m.Size >= 0 && m.Index != 0 && m.Term != 0
+	if fields != 3 || err != nil || !plausible {
+		return m, errors.New("its header cannot be understood")
+	}
+	return m, nil
+}
+
+// readHeaderLine reads a line of at most maxHeader bytes, and writes it to sum.
+func readHeaderLine(r *bufio.Reader, sum io.Writer) (string, error) {
+	var b []byte
+	for len(b) < maxHeader {
+		c, err := r.ReadByte()
+		if err != nil {
+			return "", fmt.Errorf("it ends in its header: %w", noEOF(err))
+		}
+		b = append(b, c)
+		if c == '\n' {
+			sum.Write(b)
+			return string(b), nil
+		}
+	}
+	return "", errors.New("it is not an overlayd backup")
 }
 
 func noEOF(err error) error {

@@ -25,8 +25,9 @@ const (
 	metaVersion = 2
 	metaSize    = 64 // magic 4, version 4, page size 4, flags 4, root 16, freelist 8, high water mark 8, txid 8, checksum 8
 
-	noFreelist = ^uint64(0)
-	maxDepth   = 64 // real trees have fewer than ten levels
+	noFreelist  = ^uint64(0)
+	maxDepth    = 64 // real trees have fewer than ten levels
+	inlineDepth = -1 // the depth of a page that is stored inside a value
 )
 
 var order = binary.NativeEndian
@@ -192,45 +193,79 @@ func (p *pages) elements(page []byte, within bounds, depth int, leaf func(uint32
 	if flags == flagBranch && count == 0 {
 		return fmt.Errorf("the branch page has no children")
 	}
-	type element struct {
-		flags      uint32
-		child      uint64
-		key, value []byte
+	all, err := parseElements(page, count, flags == flagLeaf, within)
+	if err != nil {
+		return err
 	}
-	all := make([]element, count)
-	for i := range all {
-		at := pageHeader + i*elementSize
-		e := page[at:]
-		var pos, klen, vlen uint32
-		if flags == flagLeaf {
-			all[i].flags, pos, klen, vlen = order.Uint32(e), order.Uint32(e[4:]), order.Uint32(e[8:]), order.Uint32(e[12:])
-		} else {
-			pos, klen = order.Uint32(e), order.Uint32(e[4:])
-			all[i].child = order.Uint64(e[8:])
-		}
-		from := uint64(at) + uint64(pos)
-		if klen == 0 || from+uint64(klen)+uint64(vlen) > uint64(len(page)) {
-			return fmt.Errorf("element %d extends past the end of the page", i)
-		}
-		all[i].key = page[from : from+uint64(klen)]
-		all[i].value = page[from+uint64(klen) : from+uint64(klen)+uint64(vlen)]
-		if i > 0 && bytes.Compare(all[i-1].key, all[i].key) >= 0 {
-			return fmt.Errorf("its keys are not in order at element %d", i)
-		}
-		if err := within.check(all[i].key); err != nil && (flags == flagLeaf || i > 0) {
+	if flags == flagBranch {
+		return p.children(all, within, depth, leaf)
+	}
+	for _, e := range all {
+		if err := leaf(e.flags, e.key, e.value); err != nil {
 			return err
 		}
 	}
+	return nil
+}
+
+// pageElement is an entry of a page. That of a leaf has flags and a value, and that of a branch has a child.
+type pageElement struct {
+	flags      uint32
+	child      uint64
+	key, value []byte
+}
+
+// parseElements returns the elements of a page. Their keys must ascend and be within bounds.
+func parseElements(page []byte, count int, isLeaf bool, within bounds) ([]pageElement, error) {
+	all := make([]pageElement, count)
+	for i := range all {
+		e, err := parseElement(page, i, isLeaf)
+		if err != nil {
+			return nil, err
+		}
+		if i > 0 && bytes.Compare(all[i-1].key, e.key) >= 0 {
+			return nil, fmt.Errorf("its keys are not in order at element %d", i)
+		}
+		mayBeStale := !isLeaf && i == 0 // bbolt does not keep the first key of a branch up to date
+		if err := within.check(e.key); err != nil && !mayBeStale {
+			return nil, err
+		}
+		all[i] = e
+	}
+	return all, nil
+}
+
+// parseElement returns element i of a page. The caller has checked that the element's header is inside the page.
+func parseElement(page []byte, i int, isLeaf bool) (e pageElement, err error) {
+	at := pageHeader + i*elementSize
+	header := page[at:]
+	var offset, keySize, valueSize uint32
+	if isLeaf {
+		e.flags = order.Uint32(header)
+		offset = order.Uint32(header[4:])
+		keySize = order.Uint32(header[8:])
+		valueSize = order.Uint32(header[12:])
+	} else {
+		offset = order.Uint32(header)
+		keySize = order.Uint32(header[4:])
+		e.child = order.Uint64(header[8:])
+	}
+	keyStart := uint64(at) + uint64(offset)
+	valueStart := keyStart + uint64(keySize)
+	end := valueStart + uint64(valueSize)
+	if keySize == 0 || end > uint64(len(page)) {
+		return e, fmt.Errorf("element %d extends past the end of the page", i)
+	}
+	e.key, e.value = page[keyStart:valueStart], page[valueStart:end]
+	return e, nil
+}
+
+// children checks the subtrees of a branch page. Each holds the keys from its own element's up to the next element's.
+func (p *pages) children(all []pageElement, within bounds, depth int, leaf func(uint32, []byte, []byte) error) error {
+	if depth == inlineDepth {
+		return fmt.Errorf("an inline bucket has child pages")
+	}
 	for i, e := range all {
-		if flags == flagLeaf {
-			if err := leaf(e.flags, e.key, e.value); err != nil {
-				return err
-			}
-			continue
-		}
-		if depth < 0 {
-			return fmt.Errorf("an inline bucket has child pages")
-		}
 		below := bounds{min: e.key, max: within.max}
 		if i == 0 {
 			below.min = within.min // bbolt does not keep the first key of a branch up to date
@@ -272,7 +307,7 @@ func (p *pages) rootElement(flags uint32, name, value []byte) error {
 		if len(inline) < pageHeader {
 			return fmt.Errorf("the bucket %q is cut off", name)
 		}
-		err = p.elements(inline, bounds{}, -1, take)
+		err = p.elements(inline, bounds{}, inlineDepth, take)
 	} else {
 		err = p.tree(root, bounds{}, 0, take)
 	}
@@ -300,7 +335,9 @@ func (p *pages) checkBuckets() error {
 			return fmt.Errorf("the key %q is not one that Raft uses", k)
 		}
 	}
-	if have[keyVoteFor] && !have[keyVoteTerm] || (have[keyVoteTerm] || have[keyVoteFor]) && !have[keyTerm] {
+	partialVote := have[keyVoteFor] && !have[keyVoteTerm]
+	voteWithoutTerm := (have[keyVoteTerm] || have[keyVoteFor]) && !have[keyTerm]
+	if partialVote || voteWithoutTerm {
 		return fmt.Errorf("the term or the vote of this node is missing")
 	}
 	return nil

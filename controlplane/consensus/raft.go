@@ -124,26 +124,10 @@ func (r *Raft) supervise(s *session, err error) {
 	for {
 		if s != nil {
 			opened := time.Now()
-			if r.machineHalted() != nil {
-				s.fail(fatal{r.machineHalted()}) // the machine halted before the session was set
-			}
-			select {
-			case err = <-s.failed:
-			case <-r.stopping:
-				r.set(nil, ErrStopped)
-				cerr := s.close()
-				r.mu.Lock()
-				r.stopErr = cerr
-				r.mu.Unlock()
+			var stopped bool
+			stopped, err = r.awaitEnd(s)
+			if stopped {
 				return
-			}
-			r.report(err)
-			if cerr := s.close(); cerr != nil {
-				r.cfg.Log.Warn("Raft did not shut down cleanly", "error", cerr)
-			}
-			if aerr := r.machine.resetFSM(); aerr != nil {
-				err = aerr
-				r.report(err)
 			}
 			if time.Since(opened) > goodAfter {
 				backoff.Reset()
@@ -160,6 +144,33 @@ func (r *Raft) supervise(s *session, err error) {
 		}
 		s, err = r.reopen()
 	}
+}
+
+// awaitEnd waits until a session fails or Stop is called, and closes the session. After a failure it resets the state machine for the
+// next session, and returns the error.
+func (r *Raft) awaitEnd(s *session) (stopped bool, err error) {
+	if r.machineHalted() != nil {
+		s.fail(fatal{r.machineHalted()}) // the machine halted before the session was set
+	}
+	select {
+	case err = <-s.failed:
+	case <-r.stopping:
+		r.set(nil, ErrStopped)
+		cerr := s.close()
+		r.mu.Lock()
+		r.stopErr = cerr
+		r.mu.Unlock()
+		return true, nil
+	}
+	r.report(err)
+	if cerr := s.close(); cerr != nil {
+		r.cfg.Log.Warn("Raft did not shut down cleanly", "error", cerr)
+	}
+	if aerr := r.machine.resetFSM(); aerr != nil {
+		err = aerr
+		r.report(err)
+	}
+	return false, err
 }
 
 // sleep waits for d. It returns false if Stop is called.

@@ -142,8 +142,12 @@ func (t *transport) send(id raft.ServerID, to raft.ServerAddress, q *raft.Append
 		}
 		begin := time.Now()
 		err := t.NetworkTransport.AppendEntries(id, t.at(id, to), q, a)
+		if err == nil {
+			return nil
+		}
 		// The error does not show that a deadline has passed, because the decoder keeps only its text.
-		if err == nil || len(q.Entries) == 0 || tries > poolSize || errors.Is(err, errNoConnection) || time.Since(begin) > t.staleWithin {
+		probablyStale := !errors.Is(err, errNoConnection) && time.Since(begin) <= t.staleWithin
+		if !probablyStale || len(q.Entries) == 0 || tries > poolSize {
 			return err
 		}
 	}
