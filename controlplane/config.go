@@ -122,8 +122,9 @@ func checkAddresses(addresses []netip.Addr) error {
 		return errors.New("no address is given at which the other nodes reach this one")
 	}
 	for i, a := range addresses {
+		unicast := a.IsValid() && !a.IsUnspecified() && !a.IsMulticast()
 		switch {
-		case !a.IsValid() || a.IsUnspecified() || a.IsMulticast() || a.Zone() != "" || a.Is4In6():
+		case !unicast || a.Zone() != "" || a.Is4In6():
 			return fmt.Errorf("other nodes cannot reach %v: give a unicast address of this host", a)
 		case slices.Contains(addresses[:i], a):
 			return fmt.Errorf("%v is listed twice", a)

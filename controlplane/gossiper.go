@@ -50,10 +50,12 @@ func (g *gossiper) open() (err error) {
 	cfg.Events = func(e gossip.Event) { g.peers.Log.Info("gossip", "peer", e.NodeID, "event", e.Kind) }
 	if g.simulation == nil {
 		cfg.Bind = gossipBind(self)
-	} else if cfg.Transport, err = g.simulation.Gossip(cfg.Advertise); err == nil {
-		cfg.Timing = g.simulation.Timing
 	} else {
-		return err
+		cfg.Transport, err = g.simulation.Gossip(cfg.Advertise)
+		if err != nil {
+			return err
+		}
+		cfg.Timing = g.simulation.Timing
 	}
 	opened, err := gossip.New(cfg)
 	if err != nil {

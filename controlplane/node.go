@@ -53,7 +53,7 @@ type Node struct {
 	begin  chan *attempt // received by Run
 }
 
-// attempt is the first start of a membership.
+// attempt is one start of a membership.
 type attempt struct {
 	member  *member
 	started chan error // capacity 1
@@ -112,48 +112,71 @@ func New(cfg Config) (*Node, error) {
 func (n *Node) Run(ctx context.Context) error {
 	backoff := loop.Backoff{Min: minRestartWait, Max: maxRestartWait}
 	for {
-		a := &attempt{member: n.member.Load(), started: make(chan error, 1)}
-		if a.member == nil {
-			select {
-			case a = <-n.begin:
-			case <-ctx.Done():
-				return nil
-			}
+		a := n.nextAttempt(ctx)
+		if a == nil {
+			return nil
 		}
 		m, began := a.member, time.Now()
-		err := m.clones.Check(ctx)
-		m.markChecked()
-		if err == nil {
-			m.bind(machineID())
-			err = m.run(ctx, a.started)
-		}
+		err := a.run(ctx)
 		if errors.Is(err, clone.ErrClone) && n.member.Load() != nil {
+			// A clone stays idle until it is told to leave. It keeps its data if the daemon stops first.
 			m.clones.StandAside(ctx, m.gone)
 			if ctx.Err() != nil {
 				return nil
 			}
 			err = errGone
 		}
-		switch {
-		case errors.Is(err, errGone):
-			if err := n.forget(); err != nil {
-				n.log.Warn("this node left its cluster, with an error", "error", err)
-			}
-		case ctx.Err() != nil:
-			if err != nil && !errors.Is(err, context.Canceled) {
-				n.log.Warn("the control plane did not shut down cleanly", "error", err)
-			}
-		case n.member.Load() != nil: // otherwise the first start failed, and its caller has the error
-			if time.Since(began) > maxRestartWait {
-				backoff.Reset()
-			}
-			wait := backoff.Fail(time.Now())
-			n.log.Error("the control plane stopped; forwarding continues with the last known state", "error", err, "retry", wait)
-			loop.Wait(ctx, m.gone, wait)
-		}
+		n.afterStop(ctx, m, err, began, &backoff)
 		if ctx.Err() != nil {
 			return nil
 		}
+	}
+}
+
+// nextAttempt returns a start of the current membership. Outside a cluster it waits for Init or Join, and returns nil if ctx ends first.
+func (n *Node) nextAttempt(ctx context.Context) *attempt {
+	if m := n.member.Load(); m != nil {
+		return &attempt{member: m, started: make(chan error, 1)}
+	}
+	select {
+	case a := <-n.begin:
+		return a
+	case <-ctx.Done():
+		return nil
+	}
+}
+
+// run checks that no other host has this node's identity, and then runs the membership until it stops.
+func (a *attempt) run(ctx context.Context) error {
+	m := a.member
+	err := m.clones.Check(ctx)
+	m.markChecked()
+	if err != nil {
+		return err
+	}
+	m.bind(machineID())
+	return m.run(ctx, a.started)
+}
+
+// afterStop handles the error with which a membership has stopped. It deletes the cluster's data only if the node has left or was removed.
+// After a failure it waits until the next start is due.
+func (n *Node) afterStop(ctx context.Context, m *member, err error, began time.Time, backoff *loop.Backoff) {
+	switch {
+	case errors.Is(err, errGone):
+		if err := n.forget(); err != nil {
+			n.log.Warn("this node left its cluster, with an error", "error", err)
+		}
+	case ctx.Err() != nil:
+		if err != nil && !errors.Is(err, context.Canceled) {
+			n.log.Warn("the control plane did not shut down cleanly", "error", err)
+		}
+	case n.member.Load() != nil: // otherwise the first start failed, and its caller has the error
+		if time.Since(began) > maxRestartWait {
+			backoff.Reset()
+		}
+		wait := backoff.Fail(time.Now())
+		n.log.Error("the control plane stopped; forwarding continues with the last known state", "error", err, "retry", wait)
+		loop.Wait(ctx, m.gone, wait)
 	}
 }
 

@@ -34,13 +34,13 @@ const (
 	dismissPoll = 250 * time.Millisecond
 	// dismissReplyTimeout is how long it waits for a response before it rechecks its own Raft configuration.
 	dismissReplyTimeout = time.Second
-	// rejoinRemedy tells an operator how to readmit a node that missed a CA rotation.
-	rejoinRemedy = "run `overlayctl join` here with a new token, which `overlayctl token show` on a manager prints; endpoints stay"
+	// rejoinFix tells an operator how to readmit a node that missed a CA rotation.
+	rejoinFix = "run `overlayctl join` here with a new token, which `overlayctl token show` on a manager prints; endpoints stay"
 )
 
 var otherAuthority = &health.Check{
-	Name: "authority", Loss: true, Effect: "this node cannot receive or make changes", Remedy: rejoinRemedy,
-	Level: slog.LevelError, Message: "the authority of the cluster was replaced while this node was away; " + rejoinRemedy,
+	Name: "authority", Loss: true, Effect: "this node cannot receive or make changes", Remedy: rejoinFix,
+	Level: slog.LevelError, Message: "the authority of the cluster was replaced while this node was away; " + rejoinFix,
 }
 
 // synced diagnoses a failed sync: the managers may have rotated the CA or removed this node.

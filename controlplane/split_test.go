@@ -161,7 +161,7 @@ func TestTwoLeaders(t *testing.T) {
 				if c.keepNew {
 					kept, others, want = lone, old, "new"
 				}
-				followRemedy(t, kept, others)
+				followFix(t, kept, others)
 				awaitSplit(t, false, all...)
 				w.propose(network("united", 3))
 				for _, h := range all {
@@ -176,8 +176,8 @@ func TestTwoLeaders(t *testing.T) {
 	}
 }
 
-// followRemedy runs the commands in the finding, in their order.
-func followRemedy(t *testing.T, kept *host, others []*host) {
+// followFix runs the commands in the finding, in their order.
+func followFix(t *testing.T, kept *host, others []*host) {
 	ids := map[*host]string{}
 	for i, command := range strings.Split(kept.splitFinding().Remedy, "`") {
 		for _, h := range others {

@@ -72,8 +72,8 @@ func (n *Node) findings(now time.Time) []*overlaydv1.Finding {
 		return nil
 	}
 	out := api.FindingsOf(m.health.Problems())
-	add := func(weight, check, problem, effect, remedy string) {
-		out = append(out, &overlaydv1.Finding{Weight: weight, Check: check, Problem: problem, Effect: effect, Remedy: remedy})
+	add := func(weight, check, problem, effect, fix string) {
+		out = append(out, &overlaydv1.Finding{Weight: weight, Check: check, Problem: problem, Effect: effect, Remedy: fix})
 	}
 	skews := m.peers.Clocks.Skews(now)
 	for _, at := range slices.Sorted(maps.Keys(skews)) {

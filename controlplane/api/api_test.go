@@ -142,9 +142,9 @@ func TestFDBPages(t *testing.T) {
 
 // TestFDBWalk walks a table of more than one full page.
 func TestFDBWalk(t *testing.T) {
-	const stations = 65536 + 10
+	const macCount = 65536 + 10
 	var entries []*overlaydv1.FDBEntry
-	for i := range stations {
+	for i := range macCount {
 		entries = append(entries, &overlaydv1.FDBEntry{Mac: fmt.Sprintf("02:00:00:%02x:%02x:%02x", i>>16, i>>8&0xff, i&0xff)})
 	}
 	c := content()
@@ -160,8 +160,8 @@ func TestFDBWalk(t *testing.T) {
 		}
 		n++
 	}
-	if n != stations {
-		t.Errorf("%d entries, want %d", n, stations)
+	if n != macCount {
+		t.Errorf("%d entries, want %d", n, macCount)
 	}
 }
 

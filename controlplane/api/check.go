@@ -168,7 +168,8 @@ func checkAddEndpoint(req *overlaydv1.AddEndpointRequest) error {
 	if err := cmp.Or(checkDockerRef("network", req.Network), checkNetNS("netns", req.Netns), checkName("name", req.Name)); err != nil {
 		return err
 	}
-	if req.CniConfig != "" && (!filepath.IsAbs(req.CniConfig) || filepath.Ext(req.CniConfig) != ".conflist" || len(req.CniConfig) > unix.PathMax) {
+	isConflist := filepath.IsAbs(req.CniConfig) && filepath.Ext(req.CniConfig) == ".conflist" && len(req.CniConfig) <= unix.PathMax
+	if req.CniConfig != "" && !isConflist {
 		return invalid("cni_config", "%s is not a conflist; give the absolute path of one", show(req.CniConfig))
 	}
 	if err := atMost("aliases", len(req.Aliases), maxAliases); err != nil {
@@ -180,21 +181,8 @@ func checkAddEndpoint(req *overlaydv1.AddEndpointRequest) error {
 			return invalid(element("aliases", i), "%s cannot be a name; use 1 to %d lower-case letters, digits, hyphens and underscores, with no hyphen at either end", show(s), maxName)
 		}
 	}
-	if err := atMost("ips", len(req.Ips), maxIPs); err != nil {
+	if err := checkEndpointIPs(req.Ips); err != nil {
 		return err
-	}
-	family := make(map[bool]string)
-	for i, s := range req.Ips {
-		field := element("ips", i)
-		a, err := checkAddress(field, s)
-		if err != nil {
-			return err
-		}
-		if other, ok := family[a.Is4()]; ok {
-			return invalid(field, "%v is the second address of its family, after %s; give at most one of IPv4 and one of IPv6", a, other)
-		}
-		req.Ips[i] = a.String()
-		family[a.Is4()] = req.Ips[i]
 	}
 	var err error
 	req.Mac, err = checkMAC("mac", req.Mac)
@@ -208,6 +196,27 @@ func checkAddEndpoint(req *overlaydv1.AddEndpointRequest) error {
 		checkMACs("allow_macs", req.AllowMacs),
 		checkPorts("publish", req.Publish, portspec.Parse),
 	)
+}
+
+// checkEndpointIPs allows one address of each family, and rewrites the addresses in their canonical form.
+func checkEndpointIPs(ips []string) error {
+	if err := atMost("ips", len(ips), maxIPs); err != nil {
+		return err
+	}
+	byBitLen := map[int]string{}
+	for i, s := range ips {
+		field := element("ips", i)
+		a, err := checkAddress(field, s)
+		if err != nil {
+			return err
+		}
+		if other, ok := byBitLen[a.BitLen()]; ok {
+			return invalid(field, "%v is the second address of its family, after %s; give at most one of IPv4 and one of IPv6", a, other)
+		}
+		ips[i] = a.String()
+		byBitLen[a.BitLen()] = ips[i]
+	}
+	return nil
 }
 
 func checkUpdateEndpoint(req *overlaydv1.UpdateEndpointRequest) error {
@@ -265,9 +274,12 @@ func checkLabels(field string, list []string, values bool) error {
 	if err := atMost(field, len(list), most); err != nil {
 		return err
 	}
+	form := "only the key,"
+	if values {
+		form = "KEY=VALUE, each"
+	}
 	for i, s := range list {
 		if key, value, has := strings.Cut(s, "="); has != values || !policy.IsLabel(key, value) {
-			form := map[bool]string{true: "KEY=VALUE, each", false: "only the key,"}[values]
 			return invalid(element(field, i), "%s is not a label; write %s with at most %d letters, digits and _ . / @ + -", show(s), form, policy.MaxLabel)
 		}
 	}

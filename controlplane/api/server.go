@@ -76,67 +76,83 @@ func (s *Server) handler() http.Handler {
 		connect.WithInterceptors(connect.UnaryInterceptorFunc(encodable)),
 		clusterversion.Relay(),
 	}
-	mux := http.NewServeMux()
-	mux.Handle(overlaydv1connect.NewNodeServiceHandler(nodeService{node: s.node, stop: s.stop},
-		slices.Concat(common, jsonCodecs(false))...))
-	if d, ok := s.node.(Doctor); ok {
-		mux.Handle(overlaydv1connect.NewDoctorServiceHandler(doctorService{d}, slices.Concat(common, jsonCodecs(false))...))
-	}
-	if e, ok := s.node.(Explainer); ok {
-		mux.Handle(overlaydv1connect.NewExplainServiceHandler(explainService{e}, slices.Concat(common, jsonCodecs(true))...))
-	}
-	if l, ok := s.node.(Live); ok {
-		mux.Handle(overlaydv1connect.NewLiveServiceHandler(liveService{l}, slices.Concat(common, jsonCodecs(false))...))
-	}
-	if h, ok := s.node.(overlaydv1connect.EventServiceHandler); ok {
-		mux.Handle(overlaydv1connect.NewEventServiceHandler(h, slices.Concat(common, jsonCodecs(false))...))
-	}
-	if c, ok := s.node.(Capturer); ok {
-		mux.Handle(overlaydv1connect.NewCaptureServiceHandler(captureService{c, s.stop}, slices.Concat(common, jsonCodecs(true))...))
-	}
 	// Services that change state reject unknown JSON fields.
 	strict := slices.Concat(common, jsonCodecs(true))
+	lenient := slices.Concat(common, jsonCodecs(false))
+
+	mux := http.NewServeMux()
+	s.handleNode(mux, lenient, strict)
 	if s.cluster != nil {
-		service := clusterService{cluster: s.cluster, log: s.log}
-		mux.Handle(overlaydv1connect.NewClusterServiceHandler(service, strict...))
-		if u, ok := s.cluster.(Upgrader); ok {
-			mux.Handle(overlaydv1connect.NewUpgradeServiceHandler(upgradeService{service, u}, strict...))
-		}
-		if c, ok := s.cluster.(overlaydv1connect.CatalogServiceHandler); ok {
-			mux.Handle(overlaydv1connect.NewCatalogServiceHandler(c, strict...))
-		}
-		if h, ok := s.cluster.(overlaydv1connect.HintServiceHandler); ok {
-			mux.Handle(overlaydv1connect.NewHintServiceHandler(h, strict...))
-		}
-		if l, ok := s.cluster.(overlaydv1connect.LocateServiceHandler); ok {
-			mux.Handle(overlaydv1connect.NewLocateServiceHandler(l, strict...))
-		}
-		if s.bench != nil {
-			mux.Handle(overlaydv1connect.NewBenchServiceHandler(s.bench, strict...))
-		}
-		if s.swarm != nil {
-			mux.Handle(overlaydv1connect.NewSwarmServiceHandler(s.swarm, strict...))
-		}
-		if s.policy != nil {
-			mux.Handle(overlaydv1connect.NewPolicyServiceHandler(s.policy, strict...))
-		}
-		if a, ok := s.cluster.(Authorities); ok {
-			mux.Handle(overlaydv1connect.NewAuthorityServiceHandler(authorityService{service, a}, strict...))
-		}
+		s.handleCluster(mux, strict)
 	} else {
-		var err error = connect.NewError(connect.CodeUnimplemented, errors.New("overlayd has no data directory, which a cluster needs: "+
-			"add `data_dir: /var/lib/overlayd` to its configuration file, or pass --data-dir, and restart it"))
-		if s.clusterErr != nil {
-			err = Errorf(Refused, "", "this host takes no part in its cluster: %w; then restart overlayd", s.clusterErr)
-		}
-		strict = append(strict, connect.WithInterceptors(refusing{err}))
-		mux.Handle(overlaydv1connect.NewClusterServiceHandler(overlaydv1connect.UnimplementedClusterServiceHandler{}, strict...))
-		mux.Handle(overlaydv1connect.NewCatalogServiceHandler(overlaydv1connect.UnimplementedCatalogServiceHandler{}, strict...))
-		mux.Handle(overlaydv1connect.NewLocateServiceHandler(overlaydv1connect.UnimplementedLocateServiceHandler{}, strict...))
-		mux.Handle(overlaydv1connect.NewBenchServiceHandler(overlaydv1connect.UnimplementedBenchServiceHandler{}, strict...))
-		mux.Handle(overlaydv1connect.NewPolicyServiceHandler(overlaydv1connect.UnimplementedPolicyServiceHandler{}, strict...))
+		s.refuseCluster(mux, strict)
 	}
 	return newLimiter(mux)
+}
+
+// handleNode registers the node's service, and the optional services that the node implements.
+func (s *Server) handleNode(mux *http.ServeMux, lenient, strict []connect.HandlerOption) {
+	mux.Handle(overlaydv1connect.NewNodeServiceHandler(nodeService{node: s.node, stop: s.stop}, lenient...))
+	if d, ok := s.node.(Doctor); ok {
+		mux.Handle(overlaydv1connect.NewDoctorServiceHandler(doctorService{d}, lenient...))
+	}
+	if e, ok := s.node.(Explainer); ok {
+		mux.Handle(overlaydv1connect.NewExplainServiceHandler(explainService{e}, strict...))
+	}
+	if l, ok := s.node.(Live); ok {
+		mux.Handle(overlaydv1connect.NewLiveServiceHandler(liveService{l}, lenient...))
+	}
+	if h, ok := s.node.(overlaydv1connect.EventServiceHandler); ok {
+		mux.Handle(overlaydv1connect.NewEventServiceHandler(h, lenient...))
+	}
+	if c, ok := s.node.(Capturer); ok {
+		mux.Handle(overlaydv1connect.NewCaptureServiceHandler(captureService{c, s.stop}, strict...))
+	}
+}
+
+// handleCluster registers the cluster's service, and the optional services that the cluster implements or that were added to the server.
+func (s *Server) handleCluster(mux *http.ServeMux, strict []connect.HandlerOption) {
+	service := clusterService{cluster: s.cluster, log: s.log}
+	mux.Handle(overlaydv1connect.NewClusterServiceHandler(service, strict...))
+	if u, ok := s.cluster.(Upgrader); ok {
+		mux.Handle(overlaydv1connect.NewUpgradeServiceHandler(upgradeService{service, u}, strict...))
+	}
+	if c, ok := s.cluster.(overlaydv1connect.CatalogServiceHandler); ok {
+		mux.Handle(overlaydv1connect.NewCatalogServiceHandler(c, strict...))
+	}
+	if h, ok := s.cluster.(overlaydv1connect.HintServiceHandler); ok {
+		mux.Handle(overlaydv1connect.NewHintServiceHandler(h, strict...))
+	}
+	if l, ok := s.cluster.(overlaydv1connect.LocateServiceHandler); ok {
+		mux.Handle(overlaydv1connect.NewLocateServiceHandler(l, strict...))
+	}
+	if s.bench != nil {
+		mux.Handle(overlaydv1connect.NewBenchServiceHandler(s.bench, strict...))
+	}
+	if s.swarm != nil {
+		mux.Handle(overlaydv1connect.NewSwarmServiceHandler(s.swarm, strict...))
+	}
+	if s.policy != nil {
+		mux.Handle(overlaydv1connect.NewPolicyServiceHandler(s.policy, strict...))
+	}
+	if a, ok := s.cluster.(Authorities); ok {
+		mux.Handle(overlaydv1connect.NewAuthorityServiceHandler(authorityService{service, a}, strict...))
+	}
+}
+
+// refuseCluster registers services that answer every call with the reason why this host has no cluster.
+func (s *Server) refuseCluster(mux *http.ServeMux, strict []connect.HandlerOption) {
+	var err error = connect.NewError(connect.CodeUnimplemented, errors.New("overlayd has no data directory, which a cluster needs: "+
+		"add `data_dir: /var/lib/overlayd` to its configuration file, or pass --data-dir, and restart it"))
+	if s.clusterErr != nil {
+		err = Errorf(Refused, "", "this host takes no part in its cluster: %w; then restart overlayd", s.clusterErr)
+	}
+	strict = append(strict, connect.WithInterceptors(refusing{err}))
+	mux.Handle(overlaydv1connect.NewClusterServiceHandler(overlaydv1connect.UnimplementedClusterServiceHandler{}, strict...))
+	mux.Handle(overlaydv1connect.NewCatalogServiceHandler(overlaydv1connect.UnimplementedCatalogServiceHandler{}, strict...))
+	mux.Handle(overlaydv1connect.NewLocateServiceHandler(overlaydv1connect.UnimplementedLocateServiceHandler{}, strict...))
+	mux.Handle(overlaydv1connect.NewBenchServiceHandler(overlaydv1connect.UnimplementedBenchServiceHandler{}, strict...))
+	mux.Handle(overlaydv1connect.NewPolicyServiceHandler(overlaydv1connect.UnimplementedPolicyServiceHandler{}, strict...))
 }
 
 // httpServer returns the HTTP server for Serve.

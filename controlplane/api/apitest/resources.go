@@ -221,8 +221,9 @@ func (c *Cluster) ListEndpoints(_ context.Context, req *overlaydv1.ListEndpoints
 	}
 	res := &overlaydv1.ListEndpointsResponse{}
 	for _, e := range c.c.Endpoints {
-		if e.Id <= req.PageToken || req.Network != "" && req.Network != e.Network && req.Network != e.NetworkId ||
-			req.Node != "" && req.Node != e.Node && req.Node != e.NodeId {
+		onNetwork := req.Network == "" || req.Network == e.Network || req.Network == e.NetworkId
+		onNode := req.Node == "" || req.Node == e.Node || req.Node == e.NodeId
+		if e.Id <= req.PageToken || !onNetwork || !onNode {
 			continue
 		}
 		if len(res.Endpoints) == int(req.PageSize) {

@@ -63,31 +63,43 @@ func (s *Server) checkBackup(r io.Reader) (io.WriterTo, error) {
 func (s *Server) keepNodes(ctx context.Context, present []*statev1.Node, version uint32) error {
 	var errs []error
 	for _, n := range present {
-		now := s.Store.Node(n.Id)
-		if now != nil && !bytes.Equal(now.PublicKey, n.PublicKey) { // the backup is from before the authority was replaced
-			if _, err := s.decide(ctx, UpdateNode(&statev1.UpdateNode{Id: n.Id, PublicKey: n.PublicKey})); err != nil {
-				errs = append(errs, fmt.Errorf("keep the key of node %s: %w", n.Name, err))
-			}
-		}
-		if now != nil && now.Role == n.Role {
-			continue
-		}
-		if v := s.Store.VersionFor(addNode(n)); v > s.Store.Rules() && v <= version { // it joined from inside a Swarm's subnet
-			_, err := s.Propose(ctx, &statev1.Command{Kind: &statev1.Command_RaiseRules{RaiseRules: &statev1.RaiseRules{Version: v, Nodes: s.Store.Index()}}})
-			errs = append(errs, err)
-		}
-		if _, err := s.Propose(ctx, addNode(n)); err != nil {
-			errs = append(errs, fmt.Errorf("keep node %s: %w", n.Name, err))
-		}
+		errs = append(errs, s.keepNode(ctx, n, version)...)
 	}
 	errs = append(errs, s.removeSpares(ctx))
 	self := s.peers.Self.ID
-	for _, a := range []statev1.Availability{statev1.Availability_AVAILABILITY_DRAIN, statev1.Availability_AVAILABILITY_ACTIVE, s.Store.Node(self).GetAvailability()} {
+	// At least one of the first two steps is a change. The third restores the availability.
+	steps := []statev1.Availability{
+		statev1.Availability_AVAILABILITY_DRAIN,
+		statev1.Availability_AVAILABILITY_ACTIVE,
+		s.Store.Node(self).GetAvailability(),
+	}
+	for _, a := range steps {
 		if _, err := s.Propose(ctx, UpdateNode(&statev1.UpdateNode{Id: self, Availability: a})); err != nil {
 			errs = append(errs, fmt.Errorf("notify the other nodes: %w", err))
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// keepNode makes a restored state list a current node, with its key and role. It goes on after an error.
+func (s *Server) keepNode(ctx context.Context, n *statev1.Node, version uint32) (errs []error) {
+	now := s.Store.Node(n.Id)
+	if now != nil && !bytes.Equal(now.PublicKey, n.PublicKey) { // the backup is from before the authority was replaced
+		if _, err := s.decide(ctx, UpdateNode(&statev1.UpdateNode{Id: n.Id, PublicKey: n.PublicKey})); err != nil {
+			errs = append(errs, fmt.Errorf("keep the key of node %s: %w", n.Name, err))
+		}
+	}
+	if now != nil && now.Role == n.Role {
+		return errs
+	}
+	if v := s.Store.VersionFor(addNode(n)); v > s.Store.Rules() && v <= version { // it joined from inside a Swarm's subnet
+		_, err := s.Propose(ctx, &statev1.Command{Kind: &statev1.Command_RaiseRules{RaiseRules: &statev1.RaiseRules{Version: v, Nodes: s.Store.Index()}}})
+		errs = append(errs, err)
+	}
+	if _, err := s.Propose(ctx, addNode(n)); err != nil {
+		errs = append(errs, fmt.Errorf("keep node %s: %w", n.Name, err))
+	}
+	return errs
 }
 
 // removeSpares removes the spare addresses that nodes had when the backup was made. Since then they may have gone to

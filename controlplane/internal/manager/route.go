@@ -80,11 +80,17 @@ func (m *Manager) Route(ctx context.Context, req *peerv1.ProposeRequest) (*peerv
 	m.avoidForeignVNIs(req.Command)
 	first := !req.Forwarded
 	res, err := m.route(ctx, req)
-	if s := m.Server(); err == nil && s != nil && first && req.Forwarded && s.grantForLeader(ctx, req.Command, res.GetResult().GetError()) {
-		req.Forwarded, req.Command.RequestId = false, identity.NewID() // the refusal is cached under the old request ID
-		return m.route(ctx, req)
+	s := m.Server()
+	forwardedHere := first && req.Forwarded // route has passed the request on to the leader
+	if err != nil || s == nil || !forwardedHere {
+		return res, err
 	}
-	return res, err
+	granted := s.grantForLeader(ctx, req.Command, res.GetResult().GetError())
+	if !granted {
+		return res, nil
+	}
+	req.Forwarded, req.Command.RequestId = false, identity.NewID() // the refusal is cached under the old request ID
+	return m.route(ctx, req)
 }
 
 func (m *Manager) route(ctx context.Context, req *peerv1.ProposeRequest) (*peerv1.ProposeResponse, error) {

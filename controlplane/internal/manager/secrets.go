@@ -241,8 +241,10 @@ func (s *Server) Waiting(ctx context.Context, secrets *statev1.Secrets, skipDead
 func (s *Server) lagging(ctx context.Context, index uint64, issuer string, skipDead bool) (names []string) {
 	answers, alive := s.follow(ctx), s.peers.Alive()
 	for _, a := range answers {
-		done := a.Err == nil && a.Value.Index >= index &&
-			(issuer == "" || a.Value.Issuer == issuer && bytes.Equal(s.Store.Node(a.From.Id).GetPublicKey(), a.Value.PublicKey))
+		done := a.Err == nil && a.Value.Index >= index
+		if done && issuer != "" {
+			done = a.Value.Issuer == issuer && bytes.Equal(s.Store.Node(a.From.Id).GetPublicKey(), a.Value.PublicKey)
+		}
 		if skipped := skipDead && a.Err != nil && alive.Dead(a.From.Id); !done && !skipped {
 			names = append(names, a.From.Name)
 		}

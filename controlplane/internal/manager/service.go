@@ -102,16 +102,9 @@ func (m *Manager) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 	if err != nil {
 		return nil, err
 	}
-	token := identity.Token{Secret: req.TokenSecret}
-	var role statev1.Role
-	// Always compare both tokens, to avoid a timing side channel.
-	switch worker, manager := identity.Matches(secrets.WorkerToken, token), identity.Matches(secrets.ManagerToken, token); {
-	case manager:
-		role = statev1.Role_ROLE_MANAGER
-	case worker:
-		role = statev1.Role_ROLE_WORKER
-	default:
-		return nil, peer.Errorf(connect.CodePermissionDenied, "the token is not valid for this cluster, or was rotated: get the current one with `overlayctl token show` on a manager")
+	role, err := roleOfToken(secrets, identity.Token{Secret: req.TokenSecret})
+	if err != nil {
+		return nil, err
 	}
 	if known, needed := max(req.Rules, 1), s.Store.Rules(); known < needed { // an old release sends none and knows version 1
 		return nil, peer.ToWire(peer.Refusef("the cluster version is %d, and overlayd on the joining host supports only version %d: install the release that the other nodes have", needed, known))
@@ -125,23 +118,57 @@ func (m *Manager) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 		return nil, peer.Errorf(connect.CodeInvalidArgument, "node: is missing")
 	}
 	node.Role, node.PublicKey, node.Availability, node.Joined = role, key, statev1.Availability_AVAILABILITY_ACTIVE, nil
-	if old := s.Store.Node(node.Id); old != nil { // the node missed a CA rotation
+	old, port := s.Store.Node(node.Id), uint32(m.Peers.Self.VXLANPort)
+	switch {
+	case old != nil: // the node missed a CA rotation
 		node.Availability = old.Availability
 		if old.Role != role {
 			return nil, peer.ToWire(peer.Refusef("node %s is a %s of this cluster: use the token for that role", old.Name, peer.RoleName(old.Role)))
 		}
-	} else if port := uint32(m.Peers.Self.VXLANPort); node.VxlanPort != port {
-		if req.AnyVxlanPort {
-			return &peerv1.JoinResponse{CaCertificate: secrets.CaCertificate, VxlanPort: port}, nil
-		}
+	case node.VxlanPort != port && req.AnyVxlanPort: // the host asks again with the cluster's port
+		return &peerv1.JoinResponse{CaCertificate: secrets.CaCertificate, VxlanPort: port}, nil
+	case node.VxlanPort != port:
 		return nil, peer.ToWire(peer.Refusef("the cluster uses UDP port %d for VXLAN, and overlayd on the host that joins uses %d: set underlay.port to %[1]d in its configuration, and restart it", port, node.VxlanPort))
-	} else if m.Admit != nil {
+	case m.Admit != nil:
 		if err := m.Admit(askedAddresses(node)); err != nil {
 			return nil, peer.ToWire(peer.Refusef("%v", err))
 		}
 	}
+	res, err := m.proposeNode(ctx, s, node, req.Rules)
+	if err != nil {
+		return nil, err
+	}
+	cert, err := Issue(secrets, req.CertificateRequest, node.Id, role)
+	if err != nil {
+		return nil, err
+	}
+	s.log.Info("a node joined", "name", node.Name, "id", node.Id, "role", peer.RoleName(role), "addresses", node.Addresses)
+	keys := s.Keys(secrets)
+	return &peerv1.JoinResponse{
+		Certificate: cert, CaCertificate: secrets.CaCertificate, Node: res.Result.Node,
+		GossipKeys: keys.GossipKeys, Managers: keys.Managers, Authorities: keys.Authorities, EarlyNetworks: m.EarlyNetworks(),
+	}, nil
+}
+
+// roleOfToken returns the role that a join token grants.
+func roleOfToken(secrets *statev1.Secrets, token identity.Token) (statev1.Role, error) {
+	// Always compare both tokens, to avoid a timing side channel.
+	worker := identity.Matches(secrets.WorkerToken, token)
+	manager := identity.Matches(secrets.ManagerToken, token)
+	switch {
+	case manager:
+		return statev1.Role_ROLE_MANAGER, nil
+	case worker:
+		return statev1.Role_ROLE_WORKER, nil
+	}
+	return 0, peer.Errorf(connect.CodePermissionDenied, "the token is not valid for this cluster, or was rotated: get the current one with `overlayctl token show` on a manager")
+}
+
+// proposeNode adds a joining node to the state, and raises the cluster version if its addresses need that. supported is the newest
+// version that the node knows.
+func (m *Manager) proposeNode(ctx context.Context, s *Server, node *statev1.Node, supported uint32) (*peerv1.ProposeResponse, error) {
 	add := addNode(node)
-	if v := s.Store.VersionFor(add); v > s.Store.Rules() && v <= min(req.Rules, m.Peers.Self.Version) { // the state refuses an older host
+	if v := s.Store.VersionFor(add); v > s.Store.Rules() && v <= min(supported, m.Peers.Self.Version) { // the state refuses an older host
 		if err := m.Peers.RequireVersion(ctx, s.Store.Nodes(), v); err != nil {
 			return nil, peer.ToWire(peer.Refusef("an address of the joining host is in the subnet of a Swarm's network: %v", err))
 		}
@@ -156,16 +183,7 @@ func (m *Manager) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 		return nil, peer.ToWire(err)
 	}
 	clusterversion.Report(ctx, raise)
-	cert, err := Issue(secrets, req.CertificateRequest, node.Id, role)
-	if err != nil {
-		return nil, err
-	}
-	s.log.Info("a node joined", "name", node.Name, "id", node.Id, "role", peer.RoleName(role), "addresses", node.Addresses)
-	keys := s.Keys(secrets)
-	return &peerv1.JoinResponse{
-		Certificate: cert, CaCertificate: secrets.CaCertificate, Node: res.Result.Node,
-		GossipKeys: keys.GossipKeys, Managers: keys.Managers, Authorities: keys.Authorities, EarlyNetworks: m.EarlyNetworks(),
-	}, nil
+	return res, nil
 }
 
 // askedAddresses returns the addresses of a node that the state has not checked yet, or nil if one is invalid.
