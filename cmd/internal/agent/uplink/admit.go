@@ -51,15 +51,7 @@ func (t *Tracker) Unreached() (problem string) {
 // leaving returns the interface of the first route to the addresses if all these routes leave the scope, and otherwise nil.
 func leaving(h *host, r *record, s *route.Scope, addresses []netip.Addr) (outside *device) {
 	for _, a := range addresses {
-		sources := []netip.Addr{{}} // routing rules may select by the source
-		for _, d := range h.devices {
-			for _, p := range d.Addresses {
-				if p.Addr().Is4() == a.Is4() && !p.Addr().IsLoopback() && (s.Allows(d.Name, a) || p.Addr() == r.source(h, a)) {
-					sources = append(sources, p.Addr())
-				}
-			}
-		}
-		for _, src := range sources {
+		for _, src := range sourcesFor(h, r, s, a) {
 			switch d, _ := h.towards(src, a); {
 			case d == nil:
 			case s.Allows(d.Name, a):
@@ -70,6 +62,20 @@ func leaving(h *host, r *record, s *route.Scope, addresses []netip.Addr) (outsid
 		}
 	}
 	return outside
+}
+
+// sourcesFor returns the source addresses from which this node may send to a. The first is the zero address, for an unbound socket.
+func sourcesFor(h *host, r *record, s *route.Scope, a netip.Addr) []netip.Addr {
+	sources := []netip.Addr{{}} // routing rules may select by the source
+	for _, d := range h.devices {
+		for _, p := range d.Addresses {
+			usable := p.Addr().Is4() == a.Is4() && !p.Addr().IsLoopback()
+			if usable && (s.Allows(d.Name, a) || p.Addr() == r.source(h, a)) {
+				sources = append(sources, p.Addr())
+			}
+		}
+	}
+	return sources
 }
 
 // widened returns the argument of --underlay that adds an interface to a scope.

@@ -74,12 +74,8 @@ func (c *Change) choose(h *host, on advertise.Host, req Request, allowed route.A
 	switch {
 	case !list.IsZero():
 		within = view{scope: listed(h, list), devices: h.devices}
-		for _, text := range req.Advertise {
-			a, _ := netip.ParseAddr(text) // Candidates reports errors
-			if d := h.holding(a); d != nil && !within.allows(d.Name, a) {
-				return api.Errorf(api.Invalid, "underlay", "the address %v on %s is outside the allowed underlay (%s): advertise another address, or add %s to the list",
-					a, d.Name, strings.Join(list.Words(), ", "), d.Name)
-			}
+		if err := checkAdvertised(h, within, list, req.Advertise); err != nil {
+			return err
 		}
 	case keep:
 		within = view{scope: recorded(h, c.before), record: c.before, devices: h.devices}
@@ -113,6 +109,18 @@ func (c *Change) choose(h *host, on advertise.Host, req Request, allowed route.A
 			d := h.holding(a)
 			return d != nil && !within.allows(d.Name, a)
 		})
+	}
+	return nil
+}
+
+// checkAdvertised refuses an advertised address on an interface that the list does not allow.
+func checkAdvertised(h *host, within view, list route.Allowed, advertised []string) error {
+	for _, text := range advertised {
+		a, _ := netip.ParseAddr(text) // Candidates reports errors
+		if d := h.holding(a); d != nil && !within.allows(d.Name, a) {
+			return api.Errorf(api.Invalid, "underlay", "the address %v on %s is outside the allowed underlay (%s): advertise another address, or add %s to the list",
+				a, d.Name, strings.Join(list.Words(), ", "), d.Name)
+		}
 	}
 	return nil
 }

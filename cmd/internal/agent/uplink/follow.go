@@ -44,7 +44,9 @@ func follow(h *host, r record, nodes []netip.Addr, joined netip.Addr) (record, *
 // not that link.
 func identify(h *host, l *link) *device {
 	named := h.named(l.Name)
-	if (named == nil || named.MAC != l.MAC) && l.MAC != "" && (l.Kind == "device" || l.Kind == "veth") { // NICs can swap names at boot
+	nameMoved := named == nil || named.MAC != l.MAC // NICs can swap names at boot
+	knownByMAC := l.MAC != "" && (l.Kind == "device" || l.Kind == "veth")
+	if nameMoved && knownByMAC {
 		if d := h.find(func(d *device) bool { return d.MAC == l.MAC && d.Kind == l.Kind && d.master == 0 }); d != nil {
 			return d
 		}
@@ -99,7 +101,8 @@ func (p path) backedBy(d *device, table int) bool {
 // forwarders returns the interfaces of a route. An on-link route has none: it may lead to another network with the same prefix.
 func forwarders(h *host, e route.Entry) (devices []*device) {
 	for _, hop := range e.Hops {
-		if d := h.at(hop.Index); d != nil && d.carries() && (hop.Gateway || len(e.Hops) > 1 || route.IsDefault(e.Dst)) {
+		forwards := hop.Gateway || len(e.Hops) > 1 || route.IsDefault(e.Dst)
+		if d := h.at(hop.Index); d != nil && d.carries() && forwards {
 			devices = append(devices, d)
 		}
 	}
@@ -109,8 +112,7 @@ func forwarders(h *host, e route.Entry) (devices []*device) {
 // learn records the routes to nodes, and reports whether it has added any. It never accepts a route that is less specific than a
 // recorded one, because the kernel falls back to those when an interface goes down.
 func learn(h *host, r *record, s *route.Scope, nodes []netip.Addr, joined netip.Addr) (added bool) {
-	defaults := sync.OnceValue(h.defaults)
-	known := map[route.Key][]route.Entry{}
+	l := learner{host: h, record: r, scope: s, joined: joined, defaults: sync.OnceValue(h.defaults), routes: map[route.Key][]route.Entry{}}
 	for _, node := range nodes {
 		src := r.source(h, node)
 		if !src.IsValid() {
@@ -120,31 +122,65 @@ func learn(h *host, r *record, s *route.Scope, nodes []netip.Addr, joined netip.
 		if d == nil || !d.carries() || to.Dst.Bits() <= r.covers(node) {
 			continue
 		}
-		allowed := func(d *device) bool { return s.Allows(d.Name, node) }
-		if !allowed(d) {
-			if known[to] == nil {
-				known[to] = slices.DeleteFunc(h.routes(func(p netip.Prefix) bool { return p == to.Dst }), func(e route.Entry) bool { return e.Key != to })
-			}
-			unbound, _ := h.towards(netip.Addr{}, node)
-			bySource := unbound != d // a routing rule for this node's address selects d
-			var alternatives []*device
-			for _, e := range known[to] {
-				equal := forwarders(h, e)
-				alternatives = append(alternatives, equal...)
-				bySource = bySource && !(slices.Contains(equal, d) && slices.Contains(equal, unbound))
-			}
-			switch i := slices.IndexFunc(alternatives, allowed); {
-			case i >= 0:
-				d = alternatives[i]
-			case r.admits(d) && (node == joined || bySource || len(r.carriers()) == 0 || len(defaults()[d]) == 0):
-				r.add(d, true)
-			default:
-				continue
-			}
+		if !s.Allows(d.Name, node) {
+			d = l.replaceOrAllow(d, to, node)
 		}
-		r.Routes, added = append(r.Routes, path{to, d.tunnelKind()}), true
+		if d != nil {
+			r.Routes = append(r.Routes, path{to, d.tunnelKind()})
+			added = true
+		}
 	}
 	return added
+}
+
+// learner holds the arguments of one call of learn, and caches the routes that it reads.
+type learner struct {
+	host     *host
+	record   *record
+	scope    *route.Scope
+	joined   netip.Addr // the address through which this node joined
+	defaults func() map[*device][]netip.Prefix
+	routes   map[route.Key][]route.Entry
+}
+
+// replaceOrAllow handles a route to a node that leaves by d, which is outside the allowed underlay. It returns an allowed interface of
+// an equal route, or d after adding it to the record, or nil if the route must not be used.
+func (l *learner) replaceOrAllow(d *device, to route.Key, node netip.Addr) *device {
+	entries := l.entries(to)
+	unbound, _ := l.host.towards(netip.Addr{}, node)
+	bySource := unbound != d // a routing rule for this node's address selects d
+	var alternatives []*device
+	for _, e := range entries {
+		equal := forwarders(l.host, e)
+		alternatives = append(alternatives, equal...)
+		if slices.Contains(equal, d) && slices.Contains(equal, unbound) {
+			bySource = false // the two are next hops of one multipath route
+		}
+	}
+	for _, other := range alternatives {
+		if l.scope.Allows(other.Name, node) {
+			return other
+		}
+	}
+	if !l.record.admits(d) {
+		return nil
+	}
+	// An interface with a default route may lead to the internet. It is added only if the operator chose it, or there is no other.
+	chosen := node == l.joined || bySource
+	if !chosen && len(l.record.carriers()) > 0 && len(l.defaults()[d]) > 0 {
+		return nil
+	}
+	l.record.add(d, true)
+	return d
+}
+
+// entries returns the host's routes with a key.
+func (l *learner) entries(key route.Key) []route.Entry {
+	if l.routes[key] == nil {
+		sameDestination := l.host.routes(func(p netip.Prefix) bool { return p == key.Dst })
+		l.routes[key] = slices.DeleteFunc(sameDestination, func(e route.Entry) bool { return e.Key != key })
+	}
+	return l.routes[key]
 }
 
 // carriers returns the links that packets can leave by. There is none at first if the node's address is on a loopback interface.

@@ -73,8 +73,12 @@ func (r *record) keepManagers(h *host, joined netip.Addr, managers []netip.Addr)
 		d, _ := h.towards(netip.Addr{}, a)
 		return d != nil && slices.ContainsFunc(r.Links, func(l link) bool { return l.Name == d.Name })
 	}
-	if len(managers) == 0 || specific(h, joined) == nil || !recorded(joined) || slices.ContainsFunc(managers, recorded) ||
-		slices.ContainsFunc(r.Links, func(l link) bool { return l.Tunnel }) {
+	if len(managers) == 0 {
+		return
+	}
+	joinedByRecordedLink := specific(h, joined) != nil && recorded(joined)
+	onTunnel := slices.ContainsFunc(r.Links, func(l link) bool { return l.Tunnel })
+	if !joinedByRecordedLink || slices.ContainsFunc(managers, recorded) || onTunnel {
 		return
 	}
 	if d, _ := h.towards(netip.Addr{}, managers[0]); d != nil && d.carries() {

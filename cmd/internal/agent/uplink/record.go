@@ -54,20 +54,11 @@ func first(h *host, c controlplane.Choice, addresses, configured []netip.Addr) r
 	case slices.ContainsFunc(h.defaults()[own], func(p netip.Prefix) bool { return p.Bits() == 0 }):
 		named = append(named, addresses...) // the operator named nothing, so the default routes of both families are the underlay
 	}
-	if own == nil && len(c.Stated) == 0 || own == nil && c.Derived {
+	if own == nil && (len(c.Stated) == 0 || c.Derived) {
 		return r
 	}
 	for _, a := range slices.Concat(addresses[:1], named) {
-		holder := h.holding(a)
-		if holder == nil && !slices.Contains(r.Missing, a) {
-			r.Missing = append(r.Missing, a)
-		}
-		r.add(holder, false)
-		for _, d := range h.devices { // the kernel sends by any interface in the subnet
-			if holder != nil && holder.carries() && d.tunnelKind() == holder.tunnelKind() && d.onLink(a) && holder.onLink(addressNear(d, a)) {
-				r.add(d, false)
-			}
-		}
+		r.addHolders(h, a)
 	}
 	if own == nil || own.Tunnel {
 		return r
@@ -78,6 +69,24 @@ func first(h *host, c controlplane.Choice, addresses, configured []netip.Addr) r
 		}
 	}
 	return r
+}
+
+// addHolders adds the interface that has an address, and the others in its subnet, because the kernel may send by any of them.
+// If no interface has the address, it is recorded as missing.
+func (r *record) addHolders(h *host, a netip.Addr) {
+	holder := h.holding(a)
+	if holder == nil && !slices.Contains(r.Missing, a) {
+		r.Missing = append(r.Missing, a)
+	}
+	r.add(holder, false)
+	if holder == nil || !holder.carries() {
+		return
+	}
+	for _, d := range h.devices {
+		if d.tunnelKind() == holder.tunnelKind() && d.onLink(a) && holder.onLink(addressNear(d, a)) {
+			r.add(d, false)
+		}
+	}
 }
 
 // addressNear returns the address of d whose subnet contains a.

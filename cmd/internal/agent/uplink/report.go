@@ -81,7 +81,7 @@ func (t *Tracker) Findings() []*overlaydv1.Finding {
 
 // Outside returns a problem and its fix if the routes to a peer's addresses all leave the allowed underlay. locals are the addresses
 // that the VTEP sends from. The problem has the placeholder of package merge for the peer.
-func (t *Tracker) Outside(locals, peer []netip.Addr) (problem, remedy string) {
+func (t *Tracker) Outside(locals, peer []netip.Addr) (problem, fix string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, a := range peer {
@@ -97,11 +97,11 @@ func (t *Tracker) Outside(locals, peer []netip.Addr) (problem, remedy string) {
 		}
 		if problem == "" {
 			problem = fmt.Sprintf("the route to {peers} by %s is outside the allowed underlay (%s), so overlayd sends nothing there", r.Device, describe(t.scope))
-			remedy = fmt.Sprintf("restore the route by the allowed underlay, or give the peer an address there; if %s may carry the containers' traffic in clear text, %s",
+			fix = fmt.Sprintf("restore the route by the allowed underlay, or give the peer an address there; if %s may carry the containers' traffic in clear text, %s",
 				r.Device, t.fix(widened(t.scope, r.Device)))
 		}
 	}
-	return problem, remedy
+	return problem, fix
 }
 
 // Status returns the allowed underlay for the API.

@@ -15,9 +15,14 @@ type pins map[netip.Addr]link
 func (p pins) follow(h *host, peers []netip.Addr) {
 	for _, peer := range peers {
 		d, _ := h.towards(netip.Addr{}, peer)
-		switch pin, known := p[peer]; {
-		case d == nil:
-		case d.Tunnel && (!known || pin.Kind == d.Kind && h.named(pin.Name) == nil || !pin.Tunnel && d.onLink(peer)):
+		if d == nil {
+			continue
+		}
+		pin, known := p[peer]
+		renamed := pin.Kind == d.Kind && h.named(pin.Name) == nil
+		inSubnet := !pin.Tunnel && d.onLink(peer)
+		switch {
+		case d.Tunnel && (!known || renamed || inSubnet):
 			p[peer] = d.link
 		case !known:
 			p[peer] = link{}

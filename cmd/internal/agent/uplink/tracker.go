@@ -213,8 +213,11 @@ func (t *Tracker) refresh() error {
 			return err
 		}
 	}
-	if next != nil && t.record != nil && t.cfg.Changed != nil && (!scope.Equal(t.scope) || !slices.Equal(next.facing(m.others), t.record.facing(t.nodes))) {
-		t.cfg.Changed()
+	if next != nil && t.record != nil && t.cfg.Changed != nil {
+		unchanged := scope.Equal(t.scope) && slices.Equal(next.facing(m.others), t.record.facing(t.nodes))
+		if !unchanged {
+			t.cfg.Changed()
+		}
 	}
 	t.record, t.devices, t.nodes = next, devices, m.others
 	replicaIsLost := m.id != "" && t.cfg.Cluster.Tables().Index() == 0 // the rule in the kernel knows the peers
