@@ -74,10 +74,10 @@ type Config struct {
 	Cluster  Cluster
 	Underlay Underlay
 	Host     *endpoint.Host
-	File     string // of the endpoint table
-	// Runtime is the prefix of the paths of files that last until a reboot. "" = there are none.
+	File     string // the path of the endpoint table
+	// Runtime is the path prefix of the files that last until a reboot. If it is empty, the agent writes none.
 	Runtime string
-	// ResolvConf has the host's resolvers, and NetNSDir gets a resolv.conf for each container. "" = no DNS servers.
+	// ResolvConf lists the host's resolvers, and NetNSDir gets a resolv.conf for each container. Leave them empty to run no DNS servers.
 	ResolvConf, NetNSDir string
 	Log                  *slog.Logger
 }
@@ -107,14 +107,15 @@ type Agent struct {
 	started time.Time
 
 	mu     sync.Mutex
-	caught *sync.Cond // view.index has changed
+	caught *sync.Cond // signalled when view.index changes
 	view   view
 	vtep   VTEP // nil while there is none
 	nodes  nodes
 	moved  []netip.Addr // this node's addresses, if the managers may not know them yet
 	pruned bool         // the previous process's leftovers have been removed
 
-	applied, appliedSaved Applied // the second is what its file has
+	applied      Applied
+	appliedSaved Applied // the value of applied that its file holds
 }
 
 // New returns an Agent. Call Restore next, then Run.

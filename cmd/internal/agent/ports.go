@@ -144,8 +144,10 @@ func (a *Agent) promoteStandby(records []*endpoint.Record) {
 		booting[r.NetNS] = booting[r.NetNS] || r.Boot != a.Table.Host.Boot && !r.Vacated()
 	}
 	for _, r := range records {
-		n := a.view.networks[r.Network]
-		if len(r.Standby) == 0 || r.Link != endpoint.Up || booting[r.NetNS] || n == nil || n.gateway(a.view.self) == nil {
+		if len(r.Standby) == 0 || r.Link != endpoint.Up || booting[r.NetNS] {
+			continue
+		}
+		if n := a.view.networks[r.Network]; n == nil || n.gateway(a.view.self) == nil { // ports need a gateway interface
 			continue
 		}
 		siblings := containers[r.Container()]
@@ -154,7 +156,8 @@ func (a *Agent) promoteStandby(records []*endpoint.Record) {
 		}
 		r = cmp.Or(a.Table.Get(r.ID), r)
 		var err error
-		if changes := planPromotion(&a.view, r, r.Standby, siblings); len(changes[len(changes)-1].standby) < len(r.Standby) {
+		changes := planPromotion(&a.view, r, r.Standby, siblings)
+		if own := changes[len(changes)-1]; len(own.standby) < len(r.Standby) {
 			err = a.changePorts(changes...)
 		}
 		a.Health.Set(standbyCheck, r.ID, err, "endpoint", r.Title())
@@ -170,7 +173,8 @@ func planPromotion(v *view, r *endpoint.Record, standby []vtep.Published, siblin
 	for _, p := range standby {
 		rivals, families := held.overlapping(p), v.families(r, p)
 		// A rival that is not attached yet, after a restart of the daemon, is about to be.
-		if families == 0 || slices.ContainsFunc(rivals, func(q heldPort) bool { return q.by.Link != endpoint.Up || v.families(q.by, q.Published) >= families }) {
+		keepsPort := func(q heldPort) bool { return q.by.Link != endpoint.Up || v.families(q.by, q.Published) >= families }
+		if families == 0 || slices.ContainsFunc(rivals, keepsPort) {
 			own.standby = append(own.standby, p)
 			continue
 		}
@@ -179,6 +183,11 @@ func planPromotion(v *view, r *endpoint.Record, standby []vtep.Published, siblin
 			taken[q] = true
 		}
 	}
+	return append(planDemotion(v, siblings, taken), own)
+}
+
+// planDemotion returns the changes that move the taken ports of siblings to standby.
+func planDemotion(v *view, siblings []*endpoint.Record, taken map[heldPort]bool) (changes []portChange) {
 	for _, o := range siblings {
 		if !slices.ContainsFunc(o.Published, func(p vtep.Published) bool { return taken[heldPort{p, o}] }) {
 			continue
@@ -193,7 +202,7 @@ func planPromotion(v *view, r *endpoint.Record, standby []vtep.Published, siblin
 		}
 		changes = append(changes, c)
 	}
-	return append(changes, own)
+	return changes
 }
 
 func (v *view) hasEgress(network string) bool {
@@ -246,7 +255,10 @@ func (h heldPorts) add(p vtep.Published, by *endpoint.Record) {
 func (h heldPorts) overlapping(p vtep.Published) []heldPort {
 	return slices.DeleteFunc(slices.Clone(h[withoutAddress(p)]), func(q heldPort) bool {
 		a, b := p.Address, q.Address
-		return a.IsValid() && b.IsValid() && a != b && (a.Is4() != b.Is4() || !a.IsUnspecified() && !b.IsUnspecified())
+		eitherOnAll := !a.IsValid() || !b.IsValid()
+		wildcardCovers := a.Is4() == b.Is4() && (a.IsUnspecified() || b.IsUnspecified())
+		overlaps := a == b || eitherOnAll || wildcardCovers
+		return !overlaps
 	})
 }
 

@@ -52,30 +52,46 @@ func (a *Agent) observeRecords() {
 		return // nothing is known
 	}
 	for _, r := range a.Table.All() {
-		if r.Network == "" { // it was found by its interface
-			for id, n := range v.networks {
-				if n.GetVni() == r.VNI {
-					r = cmp.Or(a.Table.Update(r.ID, endpoint.NoEvent, func(r *endpoint.Record) {
-						r.Network = id
-						if strings.HasPrefix(r.Interface, convert.RoutedDevice) {
-							r.CNIConfig = cniconf.File(cniconf.Dir, n.Name) // without one, the host would lose its source check
-						}
-					}), r)
-				}
-			}
+		if r.Network == "" {
+			r = a.recoverNetwork(r)
 		}
-		event, e := v.event(r)
-		absent := event == endpoint.SeenMissing || event == endpoint.SeenElsewhere
-		if absent && r.Identity.Lost && a.Policies.unconfirmed { // nothing says which index has the endpoint
+		a.observeRecord(r)
+	}
+}
+
+// recoverNetwork sets the network of a record that was rebuilt from its interface, and so has only a VNI. It returns the current record.
+func (a *Agent) recoverNetwork(r *endpoint.Record) *endpoint.Record {
+	for id, n := range a.view.networks {
+		if n.GetVni() != r.VNI {
 			continue
 		}
-		a.Policies.recoverTraits(r, e)
-		switch now := a.Table.Observe(r.ID, event, e); {
-		case now == nil && r.Link != endpoint.None:
-			a.log.Info("removed an endpoint from this host", "endpoint", r.Title(), "netns", r.NetNS)
-		case now != nil && now.Registration == endpoint.Lost && r.Registration != endpoint.Lost:
-			a.retry.Notify()
+		updated := a.Table.Update(r.ID, endpoint.NoEvent, func(r *endpoint.Record) {
+			r.Network = id
+			if strings.HasPrefix(r.Interface, convert.RoutedDevice) {
+				r.CNIConfig = cniconf.File(cniconf.Dir, n.Name) // without one, the host would lose its source check
+			}
+		})
+		if updated != nil {
+			r = updated
 		}
+	}
+	return r
+}
+
+// observeRecord passes the state of a record's endpoint to the table, which may delete the record.
+func (a *Agent) observeRecord(r *endpoint.Record) {
+	event, e := a.view.event(r)
+	absent := event == endpoint.SeenMissing || event == endpoint.SeenElsewhere
+	if absent && r.Identity.Lost && a.Policies.unconfirmed {
+		return // the replica may be older than the endpoint, and the rebuilt record has no index to compare
+	}
+	a.Policies.recoverTraits(r, e)
+	now := a.Table.Observe(r.ID, event, e)
+	switch {
+	case now == nil && r.Link != endpoint.None:
+		a.log.Info("removed an endpoint from this host", "endpoint", r.Title(), "netns", r.NetNS)
+	case now != nil && now.Registration == endpoint.Lost && r.Registration != endpoint.Lost:
+		a.retry.Notify()
 	}
 }
 
@@ -106,13 +122,12 @@ func (a *Agent) reconcile(check ...string) results {
 	return got
 }
 
-// apply plans and applies the networks that have changed, and reports whether the table had changed.
+// apply plans and applies the networks that have changed. changed is true if the table had changed, or a DNS server has started.
 func (a *Agent) apply(check ...string) (got results, changed bool) {
-	v := &a.view
 	if a.vtep == nil {
 		return nil, false
 	}
-	if moved := a.nodes.update(v); moved {
+	if moved := a.nodes.update(&a.view); moved {
 		a.sizePackets() // the path to a new node is not known yet
 	}
 	defer a.nodes.removeStale() // when no network uses them any more
@@ -122,68 +137,119 @@ func (a *Agent) apply(check ...string) (got results, changed bool) {
 			a.Catalog.Changed.Notify() // new containers need the rules for services
 		}
 	}()
+
 	changed = a.markChanged()
-	for id := range v.dirty {
+	a.locateUnknown()
+	if a.markChanged() { // this pass covers what locateUnknown has found
+		changed = true
+	}
+	a.Provisional.update()
+
+	planned := a.planOrRemoveDirty(check)
+	if len(planned) == 0 {
+		return nil, changed
+	}
+	specs := make([]vtep.NetworkSpec, len(planned))
+	for i, p := range planned {
+		specs[i] = p.spec
+	}
+	got = results{}
+	for i, res := range a.vtep.Apply(specs...) {
+		dnsStarted := a.finishNetwork(&planned[i], &res, got)
+		changed = changed || dnsStarted
+	}
+	return got, changed
+}
+
+// locateUnknown looks for the namespaces of the containers on changed networks whose link state is unknown.
+func (a *Agent) locateUnknown() {
+	for id := range a.view.dirty {
 		for _, r := range a.Table.On(id) {
 			if r.Link == endpoint.Unknown {
 				a.Table.Locate(r.ID)
 			}
 		}
 	}
-	changed = a.markChanged() || changed // this pass covers what Locate has found
-	a.Provisional.update()
-	var ids []string
-	var specs []vtep.NetworkSpec
-	var records [][]*endpoint.Record
+}
+
+// plannedNetwork is a network that a pass applies to the VTEP.
+type plannedNetwork struct {
+	id      string
+	spec    vtep.NetworkSpec
+	records []*endpoint.Record // this host's endpoints on the network
+}
+
+// planOrRemoveDirty returns the plans for the changed networks that this host needs, and removes the other changed networks.
+// Removals precede VTEP.Apply, because a new network may have the name and the VNI of a removed one.
+func (a *Agent) planOrRemoveDirty(check []string) []plannedNetwork {
+	v := &a.view
+	var planned []plannedNetwork
 	for _, id := range slices.Sorted(maps.Keys(v.dirty)) {
-		n, on := v.networks[id], a.Table.On(id)
+		n, records := v.networks[id], a.Table.On(id)
+		deleted := n.Network == nil
 		mesh := n.GetIngress() && n.gateway(v.self) != nil // every node of a Swarm forwards into the ingress network
-		if n.Network == nil || len(on) == 0 && !mesh {     // first, because a new network may have its name and VNI
+		unused := len(records) == 0 && !mesh
+		if deleted || unused {
 			a.removeNetwork(id, n)
 			continue
 		}
-		if now := n.meshOptions(); now != n.options { // they affect all mappings
-			n.options, n.before = now, nil
-		}
-		patched := v.patched(n)
-		spec := plan(v, patched, on)
-		spec.Policy, spec.Released = a.Policies.plan(n, patched.endpoints, on)
-		for _, r := range on {
-			if slices.Contains(check, r.ID) {
-				spec.Check = append(spec.Check, r.VTEPID())
-			}
-		}
-		ids, specs, records = append(ids, id), append(specs, spec), append(records, on)
+		planned = append(planned, plannedNetwork{id: id, spec: a.planNetwork(n, records, check), records: records})
 	}
 	clear(v.dirty)
-	if len(specs) == 0 {
-		return nil, changed
+	return planned
+}
+
+// planNetwork returns the spec of a network, with its policy. check has the IDs of the endpoints to verify against the kernel.
+func (a *Agent) planNetwork(n *network, records []*endpoint.Record, check []string) vtep.NetworkSpec {
+	if options := n.meshOptions(); options != n.options {
+		n.options = options
+		n.before = nil // the options affect all remote endpoints, so a difference is not enough
 	}
-	got = results{}
-	for i, res := range a.vtep.Apply(specs...) {
-		n := v.networks[ids[i]]
-		n.before = nil
-		if res.Err == nil {
-			n.before = map[string]*statev1.Endpoint{}
+	patched := a.view.patched(n)
+	spec := plan(&a.view, patched, records)
+	spec.Policy, spec.Released = a.Policies.plan(n, patched.endpoints, records)
+	for _, r := range records {
+		if slices.Contains(check, r.ID) {
+			spec.Check = append(spec.Check, r.VTEPID())
 		}
-		if n.options.ipv6 {
-			a.Catalog.Changed.Notify() // a task's rules wait for its IPv6 address
-		}
-		err := errors.Join(res.Err, a.record(&specs[i], &res, records[i], got))
-		// A network that could not be created may have a sandbox from the previous process, unless its name is another's.
-		if c, ok := errors.AsType[*vtep.ConfigError](res.Err); res.Attachments != nil || !ok || c.Field != "name" {
-			n.applied = n.Name
-		}
-		if res.Attachments != nil {
-			started, dnsErr := a.DNS.Start(n.Id, func() (net.PacketConn, net.Listener, error) { return a.vtep.ListenDNS(n.Name) })
-			changed, err = changed || started, errors.Join(err, dnsErr)
-		}
-		if convert.HasGateways(n.Network) && n.gateway(v.self) == nil && a.Health.Text(networkCheck, ids[i]) == "" {
-			a.retry.Notify() // leases a gateway interface; a retry must not cause the next one
-		}
-		a.report(ids[i], n, err)
 	}
-	return got, changed
+	return spec
+}
+
+// finishNetwork stores what the VTEP has done with a network, starts its DNS server, and reports its errors as a problem.
+func (a *Agent) finishNetwork(p *plannedNetwork, res *vtep.NetworkResult, got results) (dnsStarted bool) {
+	n := a.view.networks[p.id]
+	// After a success, the next pass sends only the remote endpoints that have changed. After a failure it sends all.
+	n.before = nil
+	if res.Err == nil {
+		n.before = map[string]*statev1.Endpoint{}
+	}
+	if n.options.ipv6 {
+		a.Catalog.Changed.Notify() // a task's rules wait for its IPv6 address
+	}
+	err := errors.Join(res.Err, a.record(&p.spec, res, p.records, got))
+
+	// A network that could not be created may still have a sandbox from the previous process, which removeNetwork must delete.
+	// If the VTEP has refused the name, that sandbox belongs to another network.
+	created := res.Attachments != nil
+	refusal, refused := errors.AsType[*vtep.ConfigError](res.Err)
+	nameRefused := refused && refusal.Field == "name"
+	if created || !nameRefused {
+		n.applied = n.Name
+	}
+	if created {
+		var dnsErr error
+		dnsStarted, dnsErr = a.DNS.Start(n.Id, func() (net.PacketConn, net.Listener, error) { return a.vtep.ListenDNS(n.Name) })
+		err = errors.Join(err, dnsErr)
+	}
+
+	// Resync leases a gateway interface. A failing network waits for the timer, or each retry would cause the next one.
+	lacksGateway := convert.HasGateways(n.Network) && n.gateway(a.view.self) == nil
+	if lacksGateway && a.Health.Text(networkCheck, p.id) == "" {
+		a.retry.Notify()
+	}
+	a.report(p.id, n, err)
+	return dnsStarted
 }
 
 // markChanged marks the networks whose records have changed, and reports whether there are any.
@@ -201,39 +267,61 @@ func (a *Agent) record(spec *vtep.NetworkSpec, res *vtep.NetworkResult, records 
 	for _, r := range records {
 		byID[r.VTEPID()] = r
 	}
+	created := res.Attachments != nil // otherwise the network's error stands for those of its attachments
 	var errs []error
 	for i := range spec.Attachments {
 		x := vtep.AttachmentResult{Err: res.Err}
-		if res.Attachments != nil {
+		if created {
 			x = res.Attachments[i]
 		}
 		r := byID[spec.Attachments[i].ID]
-		switch {
-		case r == nil && res.Attachments != nil && x.Err != nil:
-			errs = append(errs, fmt.Errorf("containers of this host have no egress: %w", x.Err))
+		if r == nil { // the gateway interface has no record
+			if created && x.Err != nil {
+				errs = append(errs, fmt.Errorf("containers of this host have no egress: %w", x.Err))
+			}
 			continue
-		case r == nil:
-			continue
-		case r.Handover && errors.Is(x.Err, link.ErrNotConnected):
-			a.Table.Update(r.ID, endpoint.Ended, nil)
-		case x.Err != nil:
-			a.Table.Update(r.ID, endpoint.AttachFailed, nil)
-		case r.Link != endpoint.Up || x.Interface != "" && x.Interface != r.Interface:
-			a.Table.Update(r.ID, endpoint.Attached, func(r *endpoint.Record) { r.Interface = cmp.Or(x.Interface, r.Interface) })
 		}
-		err := x.Err
-		if _, refused := errors.AsType[*vtep.ConfigError](x.PortErr); err == nil && !refused { // setPorts takes refused ports back
-			err = x.PortErr
-		}
-		if err != nil && res.Attachments != nil && !(r.Handover && errors.Is(err, link.ErrNotConnected)) {
+		a.updateLink(r, x)
+		if err := attachmentError(r, x); created && err != nil {
 			errs = append(errs, fmt.Errorf("attach %s: %w", r.Title(), err))
 		}
-		if r.Link != endpoint.Up || x.Err != nil || x.PortErr != nil || slices.Contains(spec.Check, r.VTEPID()) {
+		failed := x.Err != nil || x.PortErr != nil
+		if r.Link != endpoint.Up || failed || slices.Contains(spec.Check, r.VTEPID()) {
 			x.Attached = asRequested(x.Attached, r)
 			got[r.ID] = x
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// updateLink sets the link state of a record from the result of its attachment.
+func (a *Agent) updateLink(r *endpoint.Record, x vtep.AttachmentResult) {
+	renamed := x.Interface != "" && x.Interface != r.Interface
+	switch {
+	case deletedByRuntime(r, x.Err):
+		a.Table.Update(r.ID, endpoint.Ended, nil)
+	case x.Err != nil:
+		a.Table.Update(r.ID, endpoint.AttachFailed, nil)
+	case r.Link != endpoint.Up || renamed:
+		a.Table.Update(r.ID, endpoint.Attached, func(r *endpoint.Record) { r.Interface = cmp.Or(x.Interface, r.Interface) })
+	}
+}
+
+// attachmentError returns the error of an attachment that a later pass should retry, or nil.
+func attachmentError(r *endpoint.Record, x vtep.AttachmentResult) error {
+	err := x.Err
+	if _, refused := errors.AsType[*vtep.ConfigError](x.PortErr); err == nil && !refused { // setPorts takes refused ports back
+		err = x.PortErr
+	}
+	if deletedByRuntime(r, err) {
+		return nil
+	}
+	return err
+}
+
+// deletedByRuntime reports whether err means that a container runtime has deleted the interface that was handed over to it.
+func deletedByRuntime(r *endpoint.Record, err error) bool {
+	return r.Handover && errors.Is(err, link.ErrNotConnected)
 }
 
 // asRequested replaces the VTEP's internal identifiers in x with those from the request.
@@ -274,23 +362,27 @@ func (a *Agent) markFailed() {
 		if a.Health.Text(networkCheck, id) != "" {
 			a.view.network(id)
 		}
-		if n.applied == "" {
-			continue
-		}
-		handedOver := map[string]string{}
-		for _, r := range a.Table.On(id) {
-			if r.Handover && r.Link == endpoint.Up {
-				handedOver[r.VTEPID()] = r.ID
-			}
-		}
-		if len(handedOver) == 0 {
-			continue
-		}
-		for _, x := range a.vtep.Attachments(n.applied) {
-			if x.Gone {
-				a.Table.Update(handedOver[x.ID], endpoint.Ended, nil)
-			}
+		if n.applied != "" {
+			a.endDeletedInterfaces(id, n)
 		}
 	}
 	a.promoteStandby(a.Table.All())
+}
+
+// endDeletedInterfaces ends the endpoints of a network whose interfaces a container runtime has deleted.
+func (a *Agent) endDeletedInterfaces(id string, n *network) {
+	handedOver := map[string]string{} // endpoint IDs by attachment ID
+	for _, r := range a.Table.On(id) {
+		if r.Handover && r.Link == endpoint.Up {
+			handedOver[r.VTEPID()] = r.ID
+		}
+	}
+	if len(handedOver) == 0 {
+		return
+	}
+	for _, x := range a.vtep.Attachments(n.applied) {
+		if x.Gone {
+			a.Table.Update(handedOver[x.ID], endpoint.Ended, nil)
+		}
+	}
 }

@@ -91,7 +91,9 @@ func (g *Registrar) flush(ctx context.Context) {
 // due returns the records that have an action. Deletions come first: a new container may have the name of one that has ended.
 func (g *Registrar) due() []*endpoint.Record {
 	due := slices.DeleteFunc(g.table.All(), func(r *endpoint.Record) bool {
-		if wait := successorTime - time.Since(r.EndedAt); r.Link == endpoint.Gone && r.Name != "" && !r.Handover && wait > 0 {
+		wait := successorTime - time.Since(r.EndedAt)
+		mayGetSuccessor := r.Link == endpoint.Gone && r.Name != "" && !r.Handover
+		if mayGetSuccessor && wait > 0 {
 			time.AfterFunc(wait, g.retry.Notify)
 			return true
 		}
@@ -169,58 +171,25 @@ func (g *Registrar) RegisterLost(ctx context.Context) {
 	}
 }
 
-// register takes a lease first, so an endpoint whose container ends meanwhile is not leaked.
+// register adds one lost endpoint to the cluster again. It takes a lease first and confirms it last, so an endpoint whose container
+// ends meanwhile is not leaked. After an error the next flush tries again.
 func (g *Registrar) register(ctx context.Context, r *endpoint.Record) error {
 	self, _ := g.cp.Self()
 	macs := convert.MACs([]string{r.MAC})
 	if len(macs) == 0 {
 		return g.giveUp(r, errors.New("its addresses were not recorded"))
 	}
-	var e *statev1.Endpoint
-	for _, x := range g.cp.Tables().Endpoints(r.Network, self) { // the answer to an earlier attempt may have been lost
-		if slices.Equal(x.Mac, macs[0]) && slices.Equal(x.Ips, r.IPs) && !endpoint.Idle(x) && g.table.Get(x.Id) == nil {
-			e = x
-		}
-	}
-	add := &statev1.AddEndpoint{
-		Network: r.Network, Node: self, Name: r.Name, Aliases: r.Aliases, Ips: r.IPs, Mac: macs[0],
-		AllowAddresses: r.AllowAddresses, AllowMacs: convert.MACs(r.AllowMACs), Router: r.Router,
-		LeaseEnd: timestamppb.New(time.Now().Add(endpoint.LeaseTime)),
-	}
-	for e == nil {
-		res, err := g.add(ctx, r, add)
-		refusal, refused := errors.AsType[controlplane.Refusal](err)
-		switch {
-		case err == nil:
-			e = res.Endpoint
-		case !refused || refusal.Kind == statev1.Error_KIND_REFUSED: // as on a drained node
-			return err
-		case refusal.Kind == statev1.Error_KIND_EXISTS && r.Provisional && g.accepted(r.ID):
-			return nil // the holder has ended, and its host is about to delete it
-		case refusal.Kind == statev1.Error_KIND_EXISTS && r.Provisional && g.cp.Tables().Network(r.Network).GetDocker().GetSwarm() != "":
-			return err // a Swarm assigns an address again only after it has given up one of the two tasks
-		case convert.Refused(err, statev1.Error_KIND_EXISTS, ".name") && add.Name != "":
-			g.log.Warn("registered an endpoint again without its name, which another endpoint has now", "name", add.Name, "netns", r.NetNS)
-			add.Name = ""
-		case strings.HasSuffix(refusal.Field, ".allow_addresses") && len(add.AllowAddresses) > 0:
-			g.log.Warn("registered an endpoint again without the further addresses that it was allowed", "addresses", add.AllowAddresses, "netns", r.NetNS, "error", err)
-			add.AllowAddresses = nil
-		case strings.HasSuffix(refusal.Field, ".allow_macs") && len(add.AllowMacs) > 0:
-			g.log.Warn("registered an endpoint again without the further MAC addresses that it was allowed", "macs", r.AllowMACs, "netns", r.NetNS, "error", err)
-			add.AllowMacs = nil
-		case refusal.Kind == statev1.Error_KIND_EXISTS && g.isSpare(r):
-			return err // the managers delete all spare endpoints after they have restored a backup
-		default:
-			return g.giveUp(r, err)
-		}
-	}
-	// This precedes the end of the announcement, so that a replica stays in its service. A restored backup may have a lower version.
-	if c := r.Workload.Container(); c != nil && g.cp.Tables().Rules() >= convert.ServiceRules {
-		update := &statev1.UpdateEndpoint{Id: e.Id, Aliases: &statev1.Aliases{Names: r.Workload.Aliases}, Container: c}
-		_, err := g.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_UpdateEndpoint{UpdateEndpoint: update}})
-		if _, refused := errors.AsType[controlplane.Refusal](err); err != nil && !refused { // the Docker reconciler reports unusable names
+	e := g.earlierLease(r, self, macs[0])
+	if e == nil {
+		var err error
+		e, err = g.leaseOrGiveUp(ctx, r, self, macs[0])
+		if e == nil {
 			return err
 		}
+	}
+	// This precedes the end of the announcement, so that a replica stays in its service.
+	if err := g.restoreWorkload(ctx, r, e.Id); err != nil {
+		return err
 	}
 	r = g.table.Update(r.ID, endpoint.Registered, func(r *endpoint.Record) {
 		r.Key, r.ID, r.LeasedAt = r.VTEPID(), e.Id, time.Now()
@@ -235,6 +204,72 @@ func (g *Registrar) register(ctx context.Context, r *endpoint.Record) error {
 		g.log.Info("registered an endpoint again", "endpoint", r.Title(), "netns", r.NetNS, "ips", r.IPs)
 	}
 	return g.Confirm(ctx, r.ID)
+}
+
+// earlierLease returns the endpoint that an earlier attempt has added for r, or nil. The answer to that attempt may have been lost.
+func (g *Registrar) earlierLease(r *endpoint.Record, self string, mac []byte) (found *statev1.Endpoint) {
+	for _, e := range g.cp.Tables().Endpoints(r.Network, self) {
+		sameAddresses := slices.Equal(e.Mac, mac) && slices.Equal(e.Ips, r.IPs)
+		if sameAddresses && !endpoint.Idle(e) && g.table.Get(e.Id) == nil {
+			found = e
+		}
+	}
+	return found
+}
+
+// leaseOrGiveUp asks the managers for a new endpoint with the addresses of r. If they refuse an optional part, it asks again without it.
+// If they refuse for good, it removes the container's interface. It returns no endpoint then, nor if a later attempt may succeed.
+// The error can be nil in both cases.
+func (g *Registrar) leaseOrGiveUp(ctx context.Context, r *endpoint.Record, self string, mac []byte) (*statev1.Endpoint, error) {
+	add := &statev1.AddEndpoint{
+		Network: r.Network, Node: self, Name: r.Name, Aliases: r.Aliases, Ips: r.IPs, Mac: mac,
+		AllowAddresses: r.AllowAddresses, AllowMacs: convert.MACs(r.AllowMACs), Router: r.Router,
+		LeaseEnd: timestamppb.New(time.Now().Add(endpoint.LeaseTime)),
+	}
+	for {
+		res, err := g.add(ctx, r, add)
+		if err == nil {
+			return res.Endpoint, nil
+		}
+		refusal, refused := errors.AsType[controlplane.Refusal](err)
+		if !refused || refusal.Kind == statev1.Error_KIND_REFUSED {
+			return nil, err // the cause may pass, as when there is no leader or the node is drained
+		}
+		taken := refusal.Kind == statev1.Error_KIND_EXISTS
+		switch {
+		case taken && r.Provisional && g.accepted(r.ID):
+			return nil, nil // the holder has ended, and its host is about to delete it
+		case taken && r.Provisional && g.cp.Tables().Network(r.Network).GetDocker().GetSwarm() != "":
+			return nil, err // a Swarm assigns an address again only after it has given up one of the two tasks
+		case convert.Refused(err, statev1.Error_KIND_EXISTS, ".name") && add.Name != "":
+			g.log.Warn("registered an endpoint again without its name, which another endpoint has now", "name", add.Name, "netns", r.NetNS)
+			add.Name = ""
+		case strings.HasSuffix(refusal.Field, ".allow_addresses") && len(add.AllowAddresses) > 0:
+			g.log.Warn("registered an endpoint again without the further addresses that it was allowed", "addresses", add.AllowAddresses, "netns", r.NetNS, "error", err)
+			add.AllowAddresses = nil
+		case strings.HasSuffix(refusal.Field, ".allow_macs") && len(add.AllowMacs) > 0:
+			g.log.Warn("registered an endpoint again without the further MAC addresses that it was allowed", "macs", r.AllowMACs, "netns", r.NetNS, "error", err)
+			add.AllowMacs = nil
+		case taken && g.isSpare(r):
+			return nil, err // the managers delete all spare endpoints after they have restored a backup
+		default:
+			return nil, g.giveUp(r, err)
+		}
+	}
+}
+
+// restoreWorkload gives the new endpoint id the container name, services and aliases of r.
+func (g *Registrar) restoreWorkload(ctx context.Context, r *endpoint.Record, id string) error {
+	c := r.Workload.Container()
+	if c == nil || g.cp.Tables().Rules() < convert.ServiceRules { // a restored backup may have a lower version
+		return nil
+	}
+	update := &statev1.UpdateEndpoint{Id: id, Aliases: &statev1.Aliases{Names: r.Workload.Aliases}, Container: c}
+	_, err := g.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_UpdateEndpoint{UpdateEndpoint: update}})
+	if _, refused := errors.AsType[controlplane.Refusal](err); refused {
+		return nil // the Docker reconciler reports unusable names
+	}
+	return err
 }
 
 // add proposes a lost endpoint. A provisional one is a new container, for which hosts release their spare addresses.
@@ -272,7 +307,8 @@ func (g *Registrar) losses() (out []string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.lost = slices.DeleteFunc(g.lost, func(l loss) bool {
-		return time.Since(l.at) > reportLoss || slices.ContainsFunc(g.table.All(), func(r *endpoint.Record) bool { return r.NetNS == l.netns && r.LeasedAt.After(l.at) })
+		attachedAgain := func(r *endpoint.Record) bool { return r.NetNS == l.netns && r.LeasedAt.After(l.at) }
+		return time.Since(l.at) > reportLoss || slices.ContainsFunc(g.table.All(), attachedAgain)
 	})
 	for _, l := range g.lost {
 		out = append(out, l.text)

@@ -131,9 +131,10 @@ func (v *view) changesPeer(d *statev1.Delta) bool {
 	if e == nil {
 		return !old.Spare
 	}
-	sameNames := old.Name == e.Name && slices.Equal(old.Aliases, e.Aliases) &&
-		old.Container.GetName() == e.Container.GetName() && slices.Equal(old.Container.GetServices(), e.Container.GetServices()) &&
-		slices.Equal(old.Service.GetAliases(), e.Service.GetAliases())
+	sameContainer := old.Container.GetName() == e.Container.GetName() &&
+		slices.Equal(old.Container.GetServices(), e.Container.GetServices())
+	sameAliases := slices.Equal(old.Aliases, e.Aliases) && slices.Equal(old.Service.GetAliases(), e.Service.GetAliases())
+	sameNames := old.Name == e.Name && sameAliases && sameContainer
 	return !sameNames || !slices.Equal(old.Ips, e.Ips) || !proto.Equal(old.Traits, e.Traits)
 }
 
@@ -207,12 +208,24 @@ func (v *view) setEndpoint(id string, e *statev1.Endpoint) (old *statev1.Endpoin
 	if e.GetTraits().GetPolicy() != "" {
 		n.labelled++
 	}
-	if !dirty && n.Network != nil && !n.Ingress && !v.policed(n) && !known.Host && known.Node == v.self && (old == nil || old.Node == v.self) {
+	localContainer := !known.Host && known.Node == v.self && (old == nil || old.Node == v.self)
+	if !dirty && localContainer && v.isPlain(n) {
 		delete(v.dirty, known.Network) // the endpoint table tells when a container of this host needs a pass
 	} else if _, noted := n.before[id]; n.before != nil && !noted {
 		n.before[id] = old
 	}
 	v.changes = append(v.changes, catalog.Change{From: old, To: e})
+	v.reindex(n, id, old, e)
+	return old
+}
+
+// isPlain reports whether a network exists, is not the ingress network, and has no policies.
+func (v *view) isPlain(n *network) bool {
+	return n.Network != nil && !n.Ingress && !v.policed(n)
+}
+
+// reindex replaces old with e in the indexes by ID and by node. Either may be nil.
+func (v *view) reindex(n *network, id string, old, e *statev1.Endpoint) {
 	if old != nil {
 		delete(v.of, id)
 		delete(n.endpoints, id)
@@ -227,7 +240,6 @@ func (v *view) setEndpoint(id string, e *statev1.Endpoint) (old *statev1.Endpoin
 		}
 		v.of[id], n.endpoints[id], n.on[e.Node][id] = n, e, e
 	}
-	return old
 }
 
 // policed reports whether the cluster has a policy for a network.

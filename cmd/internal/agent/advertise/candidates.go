@@ -181,7 +181,8 @@ func sources(host Host, to netip.Addr) ([]netip.Addr, error) {
 
 // usable reports whether a derived address makes sense for other hosts.
 func usable(a netip.Addr) bool {
-	return a.IsValid() && a.Zone() == "" && !a.IsLoopback() && !a.IsLinkLocalUnicast() && !a.IsUnspecified()
+	localOnly := a.Zone() != "" || a.IsLoopback() || a.IsLinkLocalUnicast()
+	return a.IsValid() && !a.IsUnspecified() && !localOnly
 }
 
 // firstAddress returns the first of remotes, each host:port or host, that is an address and not a name.

@@ -120,9 +120,16 @@ func (x *Exchange) due(nodes []*statev1.Node, interval time.Duration) (b *statev
 		return nil, nil
 	}
 	for _, n := range nodes {
+		if n.Id == self || x.calling[n.Id] {
+			continue
+		}
 		last := x.sent[n.Id]
-		if n.Id != self && !x.calling[n.Id] && (last.batch != x.own || (last.failed || !empty) && time.Since(last.at) >= interval) {
-			x.calling[n.Id], x.sent[n.Id], out = true, message{at: time.Now()}, append(out, n)
+		outdated := last.batch != x.own
+		repeats := last.failed || !empty // an empty announcement has to arrive only once
+		if outdated || repeats && time.Since(last.at) >= interval {
+			x.calling[n.Id] = true
+			x.sent[n.Id] = message{at: time.Now()}
+			out = append(out, n)
 		}
 	}
 	return x.own, out

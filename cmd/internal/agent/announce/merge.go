@@ -46,8 +46,7 @@ func Merge(r Replica, announced map[string]*statev1.Batch, before Patch) Patch {
 			continue
 		}
 		for _, d := range announced[node].Deltas {
-			ended := r.Endpoint(d.GetRemovedEndpoint())
-			if n, _ := r.Network(ended.GetNetwork()); Covers(n) && ended.Node == node && !ended.Host {
+			if ended := r.Endpoint(d.GetRemovedEndpoint()); mayEnd(r, node, ended) {
 				p.Hidden[ended.Id] = ended
 			}
 			n, _ := r.Network(d.GetEndpoint().GetNetwork())
@@ -60,25 +59,42 @@ func Merge(r Replica, announced map[string]*statev1.Batch, before Patch) Patch {
 			}
 		}
 	}
+
 	networks := map[string]*holders{}
-	for _, e := range slices.Concat(accepted, fresh) {
+	for _, e := range slices.Concat(accepted, fresh) { // the first endpoint that asks for an address gets it
 		if networks[e.Network] == nil {
 			networks[e.Network] = p.holders(r, e.Network)
 		}
-		h := networks[e.Network]
-		if old := r.Endpoint(e.Id); p.Added[e.Id] != nil || old != nil && !sameAddresses(e, old) {
-			continue
-		}
-		if other := h.of(e); other != nil {
-			if !sameAddresses(e, other) || other.Host || p.Added[other.Id] == other {
-				continue
-			}
-			p.Hidden[other.Id] = other // its predecessor, or its own registration that is under way
-		}
-		p.Added[e.Id] = e
-		h.add(e)
+		p.admit(r, networks[e.Network], e)
 	}
 	return p
+}
+
+// mayEnd reports whether a node may announce the end of a registered endpoint, which must belong to one of its own containers.
+// e may be nil.
+func mayEnd(r Replica, node string, e *statev1.Endpoint) bool {
+	n, _ := r.Network(e.GetNetwork())
+	return Covers(n) && e.Node == node && !e.Host
+}
+
+// admit adds an announced endpoint to the patch and to h, unless its ID or one of its addresses is taken.
+func (p Patch) admit(r Replica, h *holders, e *statev1.Endpoint) {
+	if p.Added[e.Id] != nil {
+		return // the ID was announced twice
+	}
+	if registered := r.Endpoint(e.Id); registered != nil && !sameAddresses(e, registered) {
+		return // the ID belongs to another endpoint
+	}
+	if holder := h.of(e); holder != nil {
+		// An endpoint replaces only its registered predecessor on the same node, or its own registration that is under way.
+		onlyAnnounced := p.Added[holder.Id] == holder
+		if !sameAddresses(e, holder) || holder.Host || onlyAnnounced {
+			return
+		}
+		p.Hidden[holder.Id] = holder
+	}
+	p.Added[e.Id] = e
+	h.add(e)
 }
 
 // Holder returns the endpoint that has an address of e in the patched replica, or nil.
@@ -116,8 +132,12 @@ func (p Patch) Apply(network string, registered map[string]*statev1.Endpoint) ma
 	return out
 }
 
+// sameAddresses reports whether two endpoints have the same node, network and addresses. b may be nil.
 func sameAddresses(a, b *statev1.Endpoint) bool {
-	return b != nil && a.Node == b.Node && a.Network == b.Network && slices.Equal(a.Mac, b.Mac) && slices.Equal(a.Ips, b.Ips)
+	if b == nil {
+		return false
+	}
+	return a.Node == b.Node && a.Network == b.Network && slices.Equal(a.Mac, b.Mac) && slices.Equal(a.Ips, b.Ips)
 }
 
 // Valid reports whether a container could have the addresses of e on a network.
@@ -128,7 +148,12 @@ func Valid(n *statev1.Network, e *statev1.Endpoint) bool {
 	}
 	for _, s := range convert.Prefixes(n.Subnets) {
 		i := slices.IndexFunc(ips, s.Contains)
-		if i < 0 || ips[i] == s.Addr() || ips[i].Is4() && !s.Contains(ips[i].Next()) || slices.Contains(n.Gateways, ips[i].String()) {
+		if i < 0 {
+			return false
+		}
+		ip := ips[i]
+		broadcast := ip.Is4() && !s.Contains(ip.Next())
+		if ip == s.Addr() || broadcast || slices.Contains(n.Gateways, ip.String()) {
 			return false
 		}
 	}
@@ -148,7 +173,7 @@ func parse(n *statev1.Network, node string, e *statev1.Endpoint) *statev1.Endpoi
 // holders finds the endpoint that has an address on one network.
 type holders struct {
 	byAddress map[string]*statev1.Endpoint // by the text of an IP or MAC address
-	allowed   []*statev1.Endpoint          // those with further prefixes
+	allowed   []*statev1.Endpoint          // the endpoints that have AllowAddresses
 }
 
 func (p Patch) holders(r Replica, network string) *holders {

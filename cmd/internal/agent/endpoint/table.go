@@ -157,8 +157,9 @@ func (t *Table) update(old *Record, e Event, edit func(*Record)) *Record {
 // samePlan reports whether two versions of a record ask the same of the VTEP and the DNS servers.
 func samePlan(old, r Record) bool {
 	old.Index, old.Interface = r.Index, r.Interface
-	return r.Registration != Forgotten && (old.Registration == Lost) == (r.Registration == Lost) &&
-		(old.Link == r.Link || r.Link == Up) && old.found == r.found && reflect.DeepEqual(old.Data, r.Data)
+	sameRegistration := r.Registration != Forgotten && (old.Registration == Lost) == (r.Registration == Lost)
+	sameLink := old.Link == r.Link || r.Link == Up // a link comes up as the result of a plan
+	return sameRegistration && sameLink && old.found == r.found && reflect.DeepEqual(old.Data, r.Data)
 }
 
 // Observe applies what the replica shows of an endpoint. e is the endpoint if it is on this node. Observe returns the result,
@@ -245,7 +246,8 @@ func (t *Table) Vacant(e *statev1.Endpoint) bool {
 }
 
 func (t *Table) vacant(e *statev1.Endpoint) bool {
-	if e.Host || e.Router || len(e.AllowAddresses)+len(e.AllowMacs) > 0 || e.LeaseEnd != nil || t.isReserved(e.Id) {
+	hasPermissions := e.Router || len(e.AllowAddresses)+len(e.AllowMacs) > 0 // the next container must not inherit them
+	if e.Host || hasPermissions || e.LeaseEnd != nil || t.isReserved(e.Id) {
 		return false
 	}
 	if r := t.records[e.Id]; r != nil {

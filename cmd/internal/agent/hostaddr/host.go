@@ -51,41 +51,59 @@ func (l Local) Servers() []Server { return l.survey(false).Servers }
 // Survey returns the host's DNS servers, gateways and routes.
 func (l Local) Survey() Host { return l.survey(true) }
 
-func (l Local) survey(allRoutes bool) (h Host) {
-	seen := map[netip.Addr]bool{}
-	add := func(a netip.Addr, role string) {
-		a = a.Unmap()
-		if a.IsGlobalUnicast() && !seen[a] {
-			seen[a] = true
-			h.Servers = append(h.Servers, Server{a, role})
-		}
-	}
+// survey reads the resolver files and the default routes. If allRoutes is set, it reads the other routes too.
+func (l Local) survey(allRoutes bool) Host {
+	c := collector{seen: map[netip.Addr]bool{}}
 	for _, file := range resolverFiles() {
 		text, _ := os.ReadFile(l.root + file) // most hosts lack most of them
 		for _, a := range nameservers(string(text)) {
-			add(a, "DNS server ("+file+")")
+			c.addServer(a, "DNS server ("+file+")")
 		}
 	}
 	own := gatewayInterfaces(allRoutes)
+	allTables := &netlink.Route{Table: unix.RT_TABLE_UNSPEC}
 	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
-		_ = netlink.RouteListFilteredIter(family, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
-			to := route.Destination(&r)
-			specific := !route.IsDefault(to)
-			if specific && !allRoutes || own(r.LinkIndex) {
-				return true
-			}
-			for _, hop := range append(slices.Clone(r.MultiPath), &netlink.NexthopInfo{Gw: r.Gw}) {
-				if a, ok := netip.AddrFromSlice(hop.Gw); ok {
-					add(a, "gateway")
-				}
-			}
-			if specific && to.Addr().Is4() && r.Type != unix.RTN_UNREACHABLE && r.Type != unix.RTN_BLACKHOLE && r.Type != unix.RTN_PROHIBIT && r.Type != unix.RTN_THROW {
-				h.Routes = append(h.Routes, to)
+		_ = netlink.RouteListFilteredIter(family, allTables, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
+			wanted := allRoutes || route.IsDefault(route.Destination(&r))
+			if wanted && !own(r.LinkIndex) { // a route by a gateway interface leads into the overlay
+				c.addRoute(&r)
 			}
 			return true
 		})
 	}
-	return h
+	return c.host
+}
+
+// collector builds a Host.
+type collector struct {
+	host Host
+	seen map[netip.Addr]bool // the addresses in host.Servers
+}
+
+// addServer adds a global unicast address. An address with several roles keeps the first.
+func (c *collector) addServer(a netip.Addr, role string) {
+	a = a.Unmap()
+	if !a.IsGlobalUnicast() || c.seen[a] {
+		return
+	}
+	c.seen[a] = true
+	c.host.Servers = append(c.host.Servers, Server{a, role})
+}
+
+// addRoute adds the gateways of a route. It also adds an IPv4 destination that the route reaches, unless that is a default route's.
+func (c *collector) addRoute(r *netlink.Route) {
+	for _, hop := range append(slices.Clone(r.MultiPath), &netlink.NexthopInfo{Gw: r.Gw}) {
+		if a, ok := netip.AddrFromSlice(hop.Gw); ok {
+			c.addServer(a, "gateway")
+		}
+	}
+	switch r.Type {
+	case unix.RTN_UNREACHABLE, unix.RTN_BLACKHOLE, unix.RTN_PROHIBIT, unix.RTN_THROW:
+		return
+	}
+	if to := route.Destination(r); !route.IsDefault(to) && to.Addr().Is4() {
+		c.host.Routes = append(c.host.Routes, to)
+	}
 }
 
 // gatewayInterfaces returns a predicate that matches the indexes of the host's gateway interfaces. If many is set, it lists all

@@ -172,17 +172,10 @@ func (a *Allocator) Release(ctx context.Context, network string, prefixes []neti
 		if !in || !endpoint.Idle(e) {
 			continue
 		}
-		var err error
 		gateway = gateway || e.Host
-		if e.Spare {
-			a.table.Locate(e.Id)
-			err = a.table.Retire(e)
-		}
+		err := a.deleteIdle(ctx, e)
 		if errors.Is(err, endpoint.ErrTaken) {
 			return controlplane.Refusal{Kind: statev1.Error_KIND_EXISTS, Message: fmt.Sprintf("%v belongs to a container that node %s has just started: choose another address, or none to have one allocated", ip, t.Node(self).GetName())}
-		}
-		if err == nil {
-			err = a.Delete(ctx, e.Id)
 		}
 		if err != nil {
 			return err
@@ -195,6 +188,17 @@ func (a *Allocator) Release(ctx context.Context, network string, prefixes []neti
 		return err
 	}
 	return nil
+}
+
+// deleteIdle deletes a gateway interface or a spare endpoint. It returns endpoint.ErrTaken if a container has taken the spare one.
+func (a *Allocator) deleteIdle(ctx context.Context, e *statev1.Endpoint) error {
+	if e.Spare {
+		a.table.Locate(e.Id)
+		if err := a.table.Retire(e); err != nil {
+			return err
+		}
+	}
+	return a.Delete(ctx, e.Id)
 }
 
 // leftToOthers returns the prefixes of a network that this host does not use for now.

@@ -66,8 +66,8 @@ func (a *Allocator) reserveSpare(add *statev1.AddEndpoint) *statev1.Endpoint {
 // Network is a cluster network with the endpoint data that Reconcile needs.
 type Network struct {
 	*statev1.Network
-	Endpoints int                 // of all nodes
-	Own       []*statev1.Endpoint // those of this node
+	Endpoints int                 // the number of endpoints on all nodes
+	Own       []*statev1.Endpoint // the endpoints of this node
 }
 
 // Reconcile leases the gateway interfaces and spare endpoints that this host lacks, and releases those that it no longer needs.
@@ -91,23 +91,27 @@ func (a *Allocator) Reconcile(ctx context.Context, networks []Network, spares bo
 		if recent && keep && a.mayUseSpares(self) {
 			want = Spares
 		}
-		for _, e := range n.Own {
-			switch {
-			case !e.Spare || a.table.Get(e.Id) != nil || !a.table.Vacant(e):
-			case want > 0:
-				want--
-			default:
-				surplus = append(surplus, e.Id)
-			}
-		}
-		if more && inUse {
-			missing = append(missing, slices.Repeat([]*statev1.Network{n.Network}, want)...)
+		vacant := a.vacantSpares(n)
+		if len(vacant) > want {
+			surplus = append(surplus, vacant[want:]...)
+		} else if more && inUse {
+			missing = append(missing, slices.Repeat([]*statev1.Network{n.Network}, want-len(vacant))...)
 		}
 	}
 	a.forgetUnused(networks)
 	if spares && len(missing)+len(surplus) > 0 {
 		a.refill(ctx, self, missing, surplus)
 	}
+}
+
+// vacantSpares returns the IDs of this host's spare endpoints on a network that no container has taken or reserved.
+func (a *Allocator) vacantSpares(n Network) (ids []string) {
+	for _, e := range n.Own {
+		if e.Spare && a.table.Get(e.Id) == nil && a.table.Vacant(e) {
+			ids = append(ids, e.Id)
+		}
+	}
+	return ids
 }
 
 // use returns how long ago a network was last used, after noting whether it is used now. A network that is new to this

@@ -277,7 +277,10 @@ func (r *Exchange) Findings() []*overlaydv1.Finding {
 	var out []*overlaydv1.Finding
 	for id, p := range r.peers {
 		k, partner := keys[p.address]
-		if up, heard := alive[id]; heard && !up || !partner || p.problem == "" || time.Since(p.since) < reportAfter {
+		up, heard := alive[id]
+		dead := heard && !up
+		keepsFailing := p.problem != "" && time.Since(p.since) >= reportAfter
+		if dead || !partner || !keepsFailing {
 			continue
 		}
 		why := cause.ClusterSealKey
