@@ -223,10 +223,11 @@ func (c Containers) Connect(ctx context.Context, id, device, netns string) (reso
 	}
 	// Only the container's first interface gets the route to a DNS server address.
 	resolver = c.resolver(e)
-	if slices.ContainsFunc(c.agent.Table.All(), func(r *endpoint.Record) bool {
-		return r.ID != id && r.Handover && !r.Vacated() && r.NetNS == netns && directory.ResolverOf(r) == resolver
-	}) {
-		return netip.Addr{}, nil
+	for _, r := range c.agent.Table.All() {
+		sameContainer := r.Handover && !r.Vacated() && r.NetNS == netns
+		if r.ID != id && sameContainer && directory.ResolverOf(r) == resolver {
+			return netip.Addr{}, nil
+		}
 	}
 	return resolver, nil
 }

@@ -8,184 +8,23 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/overlayd/overlayd/cmd/internal/agent"
 	"github.com/overlayd/overlayd/cmd/internal/agent/endpoint"
 	"github.com/overlayd/overlayd/cmd/internal/agent/ipam"
 	"github.com/overlayd/overlayd/cmd/internal/apiserver/publish"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
-	"github.com/overlayd/overlayd/cmd/internal/discovery/balancer"
 	"github.com/overlayd/overlayd/cmd/internal/discovery/directory"
 	"github.com/overlayd/overlayd/cmd/internal/netpolicy"
-	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/vtep"
-	"github.com/overlayd/overlayd/vtep/link"
 )
-
-const (
-	// aliasVersion is the cluster version that introduced aliases.
-	aliasVersion = 2
-	// releaseTime limits the removal of an endpoint that could not be attached.
-	releaseTime = 5 * time.Second
-)
-
-// AddEndpoint leases addresses, creates the interface, and confirms the lease. With this order, a failure at any step
-// neither duplicates nor leaks an address.
-//
-// If the namespace already has an endpoint with that name and these addresses, AddEndpoint returns it. If the
-// container of such an endpoint is gone, the new one gets its addresses.
-func (s *Service) AddEndpoint(ctx context.Context, req *overlaydv1.AddEndpointRequest) (*overlaydv1.AddEndpointResponse, error) {
-	leaderless, err := s.agent.IPAM.Leaderless(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if leaderless && s.needsLeader(req) && s.cp.Fresh(ctx) == nil { // at boot, an election may take longer than leaderless waits
-		s.agent.IPAM.LeaderIsBack()
-		leaderless = false
-	}
-	n, err := FindNetwork(s.cp.Tables(), "network", req.Network)
-	if err != nil {
-		return nil, err
-	}
-	ns, err := s.agent.Table.Host.Identify(req.Netns)
-	switch {
-	case errors.Is(err, link.ErrNoNamespace):
-		return nil, api.Errorf(api.NotFound, "netns", "there is no network namespace %q on this host: create it, for instance with `ip netns add`, or give its path", req.Netns)
-	case err != nil:
-		return nil, api.Errorf(api.Refused, "netns", "%w", err)
-	case s.agent.Table.Host.IsMistake(req.Netns, ns):
-		return nil, api.Errorf(api.Invalid, "netns", "%s is the network namespace of the host itself: give that of the container, or /proc/1/ns/net if you mean the host", req.Netns)
-	}
-	if err := s.checkDisjoint(n, req.Netns); err != nil {
-		return nil, err
-	}
-	if len(req.Publish) > 0 && n.Docker != nil {
-		return nil, dockerPublishes(n)
-	}
-	if len(req.Publish) > 0 && !n.WayOut && !req.PublishHeld {
-		return nil, api.Errorf(api.Refused, "publish", "network %s is internal, so it cannot publish ports: run `overlayctl network update %s --internal=false`", n.Name, n.Name)
-	}
-	if req.AliasesOptional && s.cp.Tables().Rules() < aliasVersion {
-		req.Aliases = nil
-	}
-	labels, err := netpolicy.EditLabels(nil, req.Labels, nil)
-	if err != nil {
-		return nil, err
-	}
-	self, _ := s.cp.Self()
-	add := &statev1.AddEndpoint{
-		Network: n.Id, Node: self, Name: req.Name, Ips: req.Ips, Aliases: req.Aliases, AllowAddresses: req.AllowAddresses, Router: req.Router,
-		AllowMacs: convert.MACs(req.AllowMacs),
-	}
-	if req.Mac != "" {
-		mac, err := addr.ParseMAC(req.Mac)
-		if err != nil {
-			return nil, api.Errorf(api.Invalid, "mac", "%q is not a MAC address", req.Mac)
-		}
-		add.Mac = mac[:]
-	}
-
-	// The same request may come twice at once, from a client that did not wait for the answer.
-	var turns []string
-	if mac := ipam.MACOf(add); mac != nil {
-		turns = append(turns, n.Id+" "+convert.MACText(mac))
-	}
-	if req.Name != "" {
-		turns = append(turns, n.Id+" "+req.Name)
-	}
-	end, err := s.turns.take(ctx, turns...)
-	if err != nil {
-		return nil, err
-	}
-	defer end()
-	if !leaderless {
-		s.agent.Registrar.RegisterLost(ctx)
-	}
-	if e, err := s.makeRoom(ctx, req, add, ns, leaderless); e != nil || err != nil {
-		return e, err
-	}
-	lease := ipam.Request{AddEndpoint: add, Leaderless: leaderless, FailFast: true}
-	if n.Ingress && req.Interface == balancer.IngressInterface && req.Name == "" && len(req.Ips)+len(req.Aliases) == 0 { // a task
-		lease.Provisional = s.agent.Provisional.Lease
-	}
-	e, warnings, err := s.agent.IPAM.Lease(ctx, lease)
-	if err != nil {
-		return nil, err
-	}
-	got, err := s.agent.Attach(ctx, e, endpoint.Data{
-		NetNS: req.Netns, Namespace: ns, Interface: req.Interface, PortsHeld: req.PublishHeld, CNIConfig: req.CniConfig, Identity: endpoint.Identity{Labels: labels},
-	})
-	if err != nil {
-		return nil, errors.Join(api.Errorf(api.Refused, "netns", "attach %s to %s: %w", req.Netns, n.Name, err), s.release(e.Id))
-	}
-	if len(req.Publish) > 0 {
-		ports, closed, err := s.publishFirst(ctx, e.Id, req)
-		if err != nil {
-			return nil, errors.Join(err, s.release(e.Id))
-		}
-		if len(closed) > 0 {
-			warnings = append(warnings, standbyWarning(n, closed))
-			s.log.Info("a container's ports are not published yet", "endpoint", cmp.Or(e.Name, e.Id), "reason", standbyWarning(n, closed))
-		}
-		got.Published = ports
-	}
-	if n.Docker != nil && n.WayOut {
-		warnings = append(warnings, fmt.Sprintf("Docker created network %s, so only Docker's containers have egress there: for egress, also attach the namespace to a network from `overlayctl network create`", n.Name))
-	}
-	done, err := s.confirmed(ctx, e, got)
-	if err == nil {
-		done.Warnings = warnings
-	}
-	if n.ServiceAddresses {
-		s.agent.Balance(ctx, req.Netns)
-	}
-	return done, err
-}
 
 // dockerPublishes refuses a port on a network that Docker created, where hosts have no gateway interface.
 func dockerPublishes(n *statev1.Network) error {
 	return api.Errorf(api.Refused, "publish", "Docker created network %s, so only Docker can publish ports there: use `docker run -p`, or a network from `overlayctl network create`", n.Name)
-}
-
-// needsLeader reports whether the local replica would reject a request that the managers may grant. That happens if it
-// lacks the network, or if the container's name or address still belongs to its endpoint from before a reboot.
-func (s *Service) needsLeader(req *overlaydv1.AddEndpointRequest) bool {
-	n, err := FindNetwork(s.cp.Tables(), "network", req.Network)
-	if err != nil {
-		return true
-	}
-	return slices.ContainsFunc(s.agent.Table.On(n.Id), func(r *endpoint.Record) bool {
-		if wanted := req.Name != "" && r.Name == req.Name || convert.Overlap(req.Ips, r.IPs); !wanted {
-			return false
-		}
-		r = s.agent.Table.Locate(r.ID)
-		return r != nil && r.Link == endpoint.Absent
-	})
-}
-
-// confirmed tells the managers that an endpoint is attached, and returns the response to the request.
-func (s *Service) confirmed(ctx context.Context, e *statev1.Endpoint, got vtep.Attached) (*overlaydv1.AddEndpointResponse, error) {
-	var err error
-	if e.LeaseEnd != nil {
-		err = s.agent.Registrar.Confirm(ctx, e.Id)
-	}
-	if r, refused := errors.AsType[controlplane.Refusal](err); refused {
-		return nil, errors.Join(convert.APIError(r), s.agent.Forget(e.Id))
-	}
-	if err != nil {
-		// The interface works. The agent keeps telling the managers, and registers the endpoint again if they have
-		// removed it meanwhile.
-		s.log.Warn("an endpoint is attached, but not confirmed yet", "endpoint", e.Id, "error", err)
-	}
-	if now := s.agent.Table.Local(s.cp.Tables().Endpoint(e.Id)); now != nil {
-		e = now
-	}
-	return &overlaydv1.AddEndpointResponse{Endpoint: s.showEndpoint(e, map[string]vtep.Attached{e.Id: got})}, nil
 }
 
 // UpdateEndpoint changes the published ports, the permissions and the labels of an endpoint, either all or nothing.
@@ -316,107 +155,6 @@ func SetAliases(ctx context.Context, cp ipam.Cluster, id string, names []string)
 	return err
 }
 
-// occupies compares an endpoint of this host with the namespace of a new container. same means that its interface is
-// in that namespace. free means that its container is gone, or not known here.
-func (s *Service) occupies(id, netns string, ns link.Identity) (same, free bool) {
-	r := s.agent.Table.Locate(id)
-	if r == nil || r.Vacated() || r.Link == endpoint.Absent {
-		return false, true
-	}
-	return r.Namespace == ns, r.Link != endpoint.Unknown && r.Namespace != ns && r.NetNS == netns // another namespace has the name now
-}
-
-// conflicting returns the endpoints of this host that have the name or an address of a new one.
-func (s *Service) conflicting(add *statev1.AddEndpoint) []*statev1.Endpoint {
-	t := s.cp.Tables()
-	var all []*statev1.Endpoint
-	if add.Name != "" {
-		all = append(all, t.EndpointByName(add.Network, add.Name))
-	}
-	for _, ip := range convert.Addrs(add.Ips) {
-		all = append(all, t.EndpointByIP(add.Network, ip))
-	}
-	if add.Mac != nil {
-		all = append(all, slices.DeleteFunc(t.Endpoints(add.Network, add.Node), func(e *statev1.Endpoint) bool { return !slices.Equal(e.Mac, add.Mac) })...)
-	}
-	all = slices.DeleteFunc(all, func(e *statev1.Endpoint) bool { return e == nil || e.Node != add.Node })
-	slices.SortFunc(all, func(a, b *statev1.Endpoint) int { return strings.Compare(a.Id, b.Id) })
-	return slices.CompactFunc(all, func(a, b *statev1.Endpoint) bool { return a.Id == b.Id })
-}
-
-// makeRoom checks the endpoints of this host that conflict with a new one. If one of them is exactly what was
-// requested, it is the answer. Those whose containers are gone are removed, unless the managers are silent. The
-// managers refuse any other conflict.
-func (s *Service) makeRoom(ctx context.Context, req *overlaydv1.AddEndpointRequest, add *statev1.AddEndpoint, ns link.Identity, leaderless bool) (*overlaydv1.AddEndpointResponse, error) {
-	for _, e := range s.conflicting(add) {
-		named := req.Name != "" && e.Name == req.Name
-		same, free := s.occupies(e.Id, req.Netns, ns)
-		if free && !named && e.LeaseEnd != nil {
-			continue // another request is about to attach it
-		}
-		switch {
-		case same && e.Name == req.Name && (req.Mac == "" || convert.MACText(e.Mac) == req.Mac) && convert.Subset(req.Ips, e.Ips):
-			got, err := s.agent.Check(ctx, e.Id, req.Interface)
-			if errors.Is(err, agent.ErrOtherInterface) {
-				continue
-			}
-			if err != nil {
-				return nil, api.Errorf(api.Refused, "netns", "attach %s again: %w", req.Netns, err)
-			}
-			if len(req.Aliases) > 0 {
-				if err := SetAliases(ctx, s.cp, e.Id, req.Aliases); err != nil {
-					return nil, convert.APIError(err)
-				}
-			}
-			relabel, err := s.relabel(e, req.Labels, nil)
-			if err == nil {
-				err = cmp.Or(s.permitAgain(ctx, e, add), relabel())
-			}
-			if err != nil {
-				return nil, err
-			}
-			return s.confirmed(ctx, e, got)
-		case free && !leaderless && !endpoint.Idle(e): // IPAM.Propose reclaims idle endpoints
-			s.log.Info("attached a new container in place of one that is gone", "endpoint", cmp.Or(e.Name, e.Id), "netns", req.Netns)
-			if err := s.agent.Remove(ctx, e.Id); err != nil {
-				return nil, convert.APIError(err)
-			}
-			if named && len(req.Ips) == 0 && req.Mac == "" {
-				add.Ips, add.Mac = e.Ips, e.Mac
-			}
-		}
-	}
-	return nil, nil
-}
-
-// permitAgain gives an existing endpoint the requested permissions, if there are any.
-func (s *Service) permitAgain(ctx context.Context, e *statev1.Endpoint, add *statev1.AddEndpoint) error {
-	update := &statev1.UpdateEndpoint{
-		Id:             e.Id,
-		AllowAddresses: &statev1.Addresses{Prefixes: append(slices.Clone(e.AllowAddresses), add.AllowAddresses...)},
-		AllowMacs:      &statev1.MACs{Macs: append(slices.Clone(e.AllowMacs), add.AllowMacs...)},
-	}
-	if add.Router {
-		update.Router = &add.Router
-	}
-	if len(add.AllowAddresses)+len(add.AllowMacs) == 0 && !add.Router {
-		return nil
-	}
-	_, err := s.agent.IPAM.Propose(ctx, e.Network, &statev1.Command{Kind: &statev1.Command_UpdateEndpoint{UpdateEndpoint: update}})
-	return convert.APIError(err)
-}
-
-// release removes an endpoint that could not be attached. If that fails, its lease expires or the managers are notified
-// later.
-func (s *Service) release(id string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), releaseTime)
-	defer cancel()
-	if err := s.agent.Remove(ctx, id); !errors.Is(err, agent.ErrDeferred) {
-		return convert.APIError(err)
-	}
-	return nil
-}
-
 // showEndpoint converts an endpoint for the API. here has the interfaces of this host.
 func (s *Service) showEndpoint(e *statev1.Endpoint, here map[string]vtep.Attached) *overlaydv1.Endpoint {
 	t := s.cp.Tables()
@@ -476,22 +214,9 @@ func (s *Service) ListEndpoints(ctx context.Context, req *overlaydv1.ListEndpoin
 			return nil, err
 		}
 	}
-	network, node := "", ""
-	if req.Network != "" {
-		n, err := FindNetwork(s.cp.Tables(), "network", req.Network)
-		if err != nil {
-			return nil, err
-		}
-		network = n.Id
-	}
-	if req.Node == api.ThisNode {
-		node = self
-	} else if req.Node != "" {
-		n, err := FindNode(s.cp.Tables(), "node", req.Node)
-		if err != nil {
-			return nil, err
-		}
-		node = n.Id
+	network, node, err := s.endpointFilter(req, self)
+	if err != nil {
+		return nil, err
 	}
 	var all []*statev1.Endpoint
 	for _, e := range s.cp.Tables().Endpoints(network, node) {
@@ -518,6 +243,28 @@ func (s *Service) ListEndpoints(ctx context.Context, req *overlaydv1.ListEndpoin
 		res.NextPageToken = page[len(page)-1].Id
 	}
 	return res, nil
+}
+
+// endpointFilter returns the IDs of the network and the node that a listing is limited to. An empty ID matches all.
+func (s *Service) endpointFilter(req *overlaydv1.ListEndpointsRequest, self string) (network, node string, err error) {
+	if req.Network != "" {
+		n, err := FindNetwork(s.cp.Tables(), "network", req.Network)
+		if err != nil {
+			return "", "", err
+		}
+		network = n.Id
+	}
+	switch req.Node {
+	case "":
+		return network, "", nil
+	case api.ThisNode:
+		return network, self, nil
+	}
+	n, err := FindNode(s.cp.Tables(), "node", req.Node)
+	if err != nil {
+		return "", "", err
+	}
+	return network, n.Id, nil
 }
 
 // RemoveEndpoint removes an endpoint, and its interface if it is local. For a local endpoint, the managers may be

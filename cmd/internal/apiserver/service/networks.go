@@ -68,7 +68,7 @@ func (s *Service) CreateNetwork(ctx context.Context, req *overlaydv1.CreateNetwo
 		ServiceAddresses: req.ServiceAddresses, Ingress: req.Ingress,
 	}
 	var warnings []string
-	if create.WayOut && !create.Metadata && create.FloodRate == 0 && !create.Encrypted && !create.ServiceAddresses && !create.Ingress && s.cp.Tables().Rules() < egressVersion {
+	if create.WayOut && !hasNewerOptions(create) && s.cp.Tables().Rules() < egressVersion {
 		create.WayOut = false // the default must not prevent nodes from going back to their old release
 		warnings = append(warnings, fmt.Sprintf("%s has no egress, because the upgrade of the cluster is not finished: once all nodes run 0.2.0 or later, enable it with `overlayctl network update %s --internal=false`", req.Name, req.Name))
 	}
@@ -80,6 +80,15 @@ func (s *Service) CreateNetwork(ctx context.Context, req *overlaydv1.CreateNetwo
 		warnings = append(warnings, s.vniWarnings(req.Name, req.Vni)...)
 	}
 	return &overlaydv1.CreateNetworkResponse{Network: s.showNetwork(res.Network), Warnings: slices.Concat(warnings, s.subnetWarnings(res.Network), s.tight())}, nil
+}
+
+// hasNewerOptions reports whether a network has an option, other than egress, that the first release lacks.
+func hasNewerOptions(n *statev1.CreateNetwork) bool {
+	return n.Metadata ||
+		n.FloodRate != 0 ||
+		n.Encrypted ||
+		n.ServiceAddresses ||
+		n.Ingress
 }
 
 // UpdateNetwork changes what is set in the request.

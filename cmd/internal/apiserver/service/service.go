@@ -186,48 +186,62 @@ func (s *Service) mayLeave(ctx context.Context, self string, req *overlaydv1.Lea
 		return err
 	}
 	t := s.cp.Tables()
-	var managers, others []string
+	var managers []string // the IDs of the other managers
+	var workers []string  // the names of the other nodes
 	for _, n := range t.Nodes() {
 		switch {
 		case n.Id == self:
 		case n.Role == statev1.Role_ROLE_MANAGER:
 			managers = append(managers, n.Id)
 		default:
-			others = append(others, n.Name)
+			workers = append(workers, n.Name)
 		}
 	}
 	// Gateway interfaces and spare endpoints are removed with the node.
-	mine := slices.DeleteFunc(t.Endpoints("", self), endpoint.Idle)
-	me := t.Node(self)
-	if me.GetRole() == statev1.Role_ROLE_MANAGER && len(managers) == 0 {
-		text := "this is the last manager: if it leaves, the cluster is lost, with its networks, authority and tokens"
-		if len(others) > 0 {
-			text += fmt.Sprintf(", for %s too: promote another node first, for example with `overlayctl node promote %s`", count(len(others), "other node"), slices.Min(others))
-		}
-		if len(mine) > 0 {
-			text += fmt.Sprintf("; this node also has %s", count(len(mine), "endpoint"))
-		}
-		return api.Errorf(api.Refused, "", "%s; to give all of that up, save it with `overlayctl backup FILE` and use --destroy-cluster", text)
-	}
-	if req.Force && me.GetRole() == statev1.Role_ROLE_MANAGER {
+	endpoints := len(slices.DeleteFunc(t.Endpoints("", self), endpoint.Idle))
+	isManager := t.Node(self).GetRole() == statev1.Role_ROLE_MANAGER
+	switch {
+	case isManager && len(managers) == 0:
+		return lastManagerError(workers, endpoints)
+	case isManager && req.Force:
 		return s.mayAbandon(ctx, self, len(managers))
-	}
-	if req.Force || len(mine) == 0 {
+	case req.Force || endpoints == 0:
 		return nil // the leader checks whether the quorum survives
 	}
-	text := fmt.Sprintf("this node has %s: remove %s first", count(len(mine), "endpoint"), plural(len(mine), "it", "them"))
-	if me.GetRole() == statev1.Role_ROLE_MANAGER {
-		alive, answer := s.cp.Alive(), 0
-		for _, id := range managers {
-			if alive[id] {
-				answer++
-			}
-		}
-		if need := len(managers)/2 + 1; answer < need {
-			return api.Errorf(api.Refused, "", "of the %s that would be left, only %d can be reached, and changes need %d: repair or remove the others first; besides, %s", count(len(managers), "manager"), answer, need, text)
+
+	// The endpoints forbid the leave. Suggest --force only if the other managers would keep their quorum.
+	them := plural(endpoints, "it", "them")
+	text := fmt.Sprintf("this node has %s: remove %s first", count(endpoints, "endpoint"), them)
+	if isManager {
+		reachable, quorum := s.countAlive(managers), len(managers)/2+1
+		if reachable < quorum {
+			return api.Errorf(api.Refused, "", "of the %s that would be left, only %d can be reached, and changes need %d: repair or remove the others first; besides, %s", count(len(managers), "manager"), reachable, quorum, text)
 		}
 	}
-	return api.Errorf(api.InUse, "", "%s, or use --force to remove %s", text, plural(len(mine), "it", "them"))
+	return api.Errorf(api.InUse, "", "%s, or use --force to remove %s", text, them)
+}
+
+// lastManagerError lists what would be lost if the last manager left.
+func lastManagerError(workers []string, endpoints int) error {
+	text := "this is the last manager: if it leaves, the cluster is lost, with its networks, authority and tokens"
+	if len(workers) > 0 {
+		text += fmt.Sprintf(", for %s too: promote another node first, for example with `overlayctl node promote %s`", count(len(workers), "other node"), slices.Min(workers))
+	}
+	if endpoints > 0 {
+		text += fmt.Sprintf("; this node also has %s", count(endpoints, "endpoint"))
+	}
+	return api.Errorf(api.Refused, "", "%s; to give all of that up, save it with `overlayctl backup FILE` and use --destroy-cluster", text)
+}
+
+// countAlive returns how many of the nodes with these IDs gossip reaches.
+func (s *Service) countAlive(ids []string) (n int) {
+	alive := s.cp.Alive()
+	for _, id := range ids {
+		if alive[id] {
+			n++
+		}
+	}
+	return n
 }
 
 // mayAbandon rejects a forced leave if the remaining managers would have no quorum. This node might then hold the only
