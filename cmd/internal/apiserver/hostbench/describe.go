@@ -39,8 +39,9 @@ func awaitPath(ctx context.Context, v VTEP, peer netip.Addr) (path vtep.PathStat
 			}
 		}
 		late := time.Now().After(end) // the peer may have turned its probes off
+		measured := path.Settled && path.Learned == vtep.LearnedProbe
 		switch {
-		case path.Local.IsValid() && (late || !probes || path.Settled && path.Learned == vtep.LearnedProbe):
+		case path.Local.IsValid() && (measured || late || !probes):
 			return path, nil
 		case late:
 			return path, fmt.Errorf("there is no route to %v: run overlayctl doctor", peer)

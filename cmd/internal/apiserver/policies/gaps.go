@@ -184,8 +184,29 @@ func (s *Service) unconfirmedServices(answers survey) (out []coverage.Service) {
 
 // unconfirmedNodes returns the nodes that have not shown that they enforce the current policies.
 func (s *Service) unconfirmedNodes(ctx context.Context, answers survey, worlds map[string]*policy.World) []coverage.Node {
+	nodes := s.doubtfulNodes(ctx, answers)
+	if len(nodes) == 0 {
+		return nil
+	}
 	t := s.Cluster.Tables()
-	nodes := map[string]*coverage.Node{} // by ID
+	for _, w := range worlds {
+		for _, subject := range w.Subjects {
+			if n := nodes[t.Endpoint(subject.ID).GetNode()]; n != nil {
+				n.Subjects = append(n.Subjects, subject)
+			}
+		}
+	}
+	var out []coverage.Node
+	for _, n := range nodes {
+		out = append(out, *n)
+	}
+	return out
+}
+
+// doubtfulNodes returns the nodes that are silent, lag behind or are too old for policies, by their IDs and without their subjects.
+func (s *Service) doubtfulNodes(ctx context.Context, answers survey) map[string]*coverage.Node {
+	t := s.Cluster.Tables()
+	nodes := map[string]*coverage.Node{}
 	for _, l := range answers.silent {
 		why := "node " + l.Node.GetName() + " does not answer, and may lack recent changes"
 		if l.Answer != nil {
@@ -210,21 +231,7 @@ func (s *Service) unconfirmedNodes(ctx context.Context, answers survey, worlds m
 			}
 		}
 	}
-	if len(nodes) == 0 {
-		return nil
-	}
-	for _, w := range worlds {
-		for _, subject := range w.Subjects {
-			if n := nodes[t.Endpoint(subject.ID).GetNode()]; n != nil {
-				n.Subjects = append(n.Subjects, subject)
-			}
-		}
-	}
-	var out []coverage.Node
-	for _, n := range nodes {
-		out = append(out, *n)
-	}
-	return out
+	return nodes
 }
 
 func gapMessages(gaps []coverage.Gap) (out []*overlaydv1.PolicyGap) {

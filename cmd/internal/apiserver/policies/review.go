@@ -85,46 +85,19 @@ func (s *Service) review(ctx context.Context, n *statev1.Network, file *policyfi
 	}
 	matches, unasked := s.sumMatches(answers, proposed)
 
-	titles, testsLabels, limitsEgress := map[string]bool{}, map[string]bool{}, false
 	var gaps []coverage.Gap
-	var absent []string
+	var absent []string // the peer selectors that match no container
+	testsLabels := map[string]bool{}
 	for i := range proposed.policies {
 		p := &proposed.policies[i]
-		titles[coverage.Title(p)], limitsEgress = true, limitsEgress || p.Isolates[policy.Egress]
 		p.LabelKeys(testsLabels)
-		for k, selector := range selectorsOf(p) {
-			text := selector.Text(policyfile.Containers)
-			m := matches[text]
-			if m == nil {
-				m = &overlaydv1.SelectorMatch{Selector: text}
-			}
-			if k == 0 {
-				res.Changes[i].Select = m
-				gaps = append(gaps, coverage.OfPolicy(p, int(m.Count))...)
-				continue
-			}
-			if !slices.ContainsFunc(res.Changes[i].Peers, func(o *overlaydv1.SelectorMatch) bool { return o.Selector == text }) {
-				res.Changes[i].Peers = append(res.Changes[i].Peers, m)
-			}
-			if m.Count == 0 {
-				absent = append(absent, text)
-			}
-		}
+		change := res.Changes[i]
+		absent = append(absent, setMatches(change, p, matches)...)
+		gaps = append(gaps, coverage.OfPolicy(p, int(change.Select.Count))...)
 	}
-	for _, g := range answers.gaps {
-		if g.Network == n.Name && titles[g.Policy] && g.Kind != coverage.GatewayHost {
-			gaps = append(gaps, g)
-		}
-	}
-	// Containers that do not run yet will have that gap too.
-	warnOfGateway := limitsEgress && n.WayOut && n.Docker != nil
-	for _, g := range coverage.Merge(gaps) {
-		res.Warnings = append(res.Warnings, g.String())
-		warnOfGateway = warnOfGateway && g.Kind != coverage.GatewayEgress
-	}
-	if warnOfGateway {
-		res.Warnings = append(res.Warnings, "Docker's containers reach the outside by docker_gwbridge, which no policy covers: make the network internal to close that")
-	}
+	gaps = append(gaps, gapsOfProposal(answers.gaps, n, proposed.policies)...)
+
+	res.Warnings = append(res.Warnings, gapWarnings(gaps, n, proposed.policies)...)
 	if len(absent) > 0 {
 		slices.Sort(absent)
 		res.Warnings = append(res.Warnings, fmt.Sprintf("no container on network %s has these names or labels now: %s", n.Name, agent.FirstOf(slices.Compact(absent), 10)))
@@ -132,6 +105,59 @@ func (s *Service) review(ctx context.Context, n *statev1.Network, file *policyfi
 	if len(unasked) > 0 && len(testsLabels) > 0 {
 		res.Warnings = append(res.Warnings, "the matches may be incomplete, because these nodes have not reported their containers' labels: "+agent.FirstOf(unasked, 10))
 	}
+}
+
+// setMatches adds to change what the selectors of a policy match. It returns the peer selectors that match no container.
+func setMatches(change *overlaydv1.PolicyChange, p *policy.Policy, matches map[string]*overlaydv1.SelectorMatch) (absent []string) {
+	for k, selector := range selectorsOf(p) {
+		text := selector.Text(policyfile.Containers)
+		m := matches[text]
+		if m == nil {
+			m = &overlaydv1.SelectorMatch{Selector: text}
+		}
+		if k == 0 { // the policy's own selector
+			change.Select = m
+			continue
+		}
+		if !slices.ContainsFunc(change.Peers, func(o *overlaydv1.SelectorMatch) bool { return o.Selector == text }) {
+			change.Peers = append(change.Peers, m)
+		}
+		if m.Count == 0 {
+			absent = append(absent, text)
+		}
+	}
+	return absent
+}
+
+// gapsOfProposal returns the reported gaps that concern the proposed policies, except those of kind GatewayHost.
+func gapsOfProposal(reported []coverage.Gap, n *statev1.Network, proposed []policy.Policy) (gaps []coverage.Gap) {
+	titles := map[string]bool{}
+	for i := range proposed {
+		titles[coverage.Title(&proposed[i])] = true
+	}
+	for _, g := range reported {
+		if g.Network == n.Name && titles[g.Policy] && g.Kind != coverage.GatewayHost {
+			gaps = append(gaps, g)
+		}
+	}
+	return gaps
+}
+
+// gapWarnings describes gaps. It warns of egress by docker_gwbridge even if no container has that gap yet, because future ones will.
+func gapWarnings(gaps []coverage.Gap, n *statev1.Network, proposed []policy.Policy) (warnings []string) {
+	gatewayReported := false
+	for _, g := range coverage.Merge(gaps) {
+		warnings = append(warnings, g.String())
+		if g.Kind == coverage.GatewayEgress {
+			gatewayReported = true
+		}
+	}
+	limitsEgress := slices.ContainsFunc(proposed, func(p policy.Policy) bool { return p.Isolates[policy.Egress] })
+	hasDockerGateway := n.WayOut && n.Docker != nil
+	if limitsEgress && hasDockerGateway && !gatewayReported {
+		warnings = append(warnings, "Docker's containers reach the outside by docker_gwbridge, which no policy covers: make the network internal to close that")
+	}
+	return warnings
 }
 
 // sumMatches adds up the matches of all nodes, by selector. For the nodes that have sent none it uses the replica, and returns their names.

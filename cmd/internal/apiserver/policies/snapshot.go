@@ -63,14 +63,10 @@ func (s *Service) worlds(proposed proposal, all bool) map[string]*policy.World {
 // snapshot describes the containers of this host that a policy may concern.
 func (s *Service) snapshot(ctx context.Context, worlds map[string]*policy.World) *hostSnapshot {
 	out := &hostSnapshot{Snapshot: coverage.Snapshot{Worlds: map[string]*policy.World{}}}
-	subjects, policed := map[string]policy.Subject{}, map[string]bool{}
+	policed := map[string]bool{}
 	for id, w := range worlds {
-		out.Worlds[s.Cluster.Tables().Network(id).GetName()], policed[id] = w, true
-		for _, subject := range w.Subjects {
-			if subject.Local {
-				subjects[subject.ID] = subject
-			}
-		}
+		out.Worlds[s.Cluster.Tables().Network(id).GetName()] = w
+		policed[id] = true
 	}
 	var docker []netpolicy.DockerContainer
 	listed := false
@@ -80,52 +76,89 @@ func (s *Service) snapshot(ctx context.Context, worlds map[string]*policy.World)
 	if len(worlds) == 0 && len(docker) == 0 {
 		return out
 	}
+
+	// Docker's containers claim their records first. The remaining records are grouped by their namespaces.
+	subjects, unclaimed := localSubjects(worlds), s.containerRecords()
+	for _, c := range docker {
+		c.Subjects = append(c.Subjects, s.claimRecords(c, unclaimed, subjects)...)
+		out.add(c.Container, c.Sandbox)
+	}
+	for _, own := range byContainer(unclaimed) {
+		c := coverage.Container{Name: s.subjectOf(own[0], subjects).Name}
+		for _, r := range own {
+			c.Subjects = append(c.Subjects, s.subjectOf(r, subjects))
+			c.LabelsLost = c.LabelsLost || r.Identity.Lost
+		}
+		if out.Protected(&c) {
+			c.Foreign, c.Unknown = s.otherInterfaces(own, listed)
+		}
+		out.add(c, own[0].Path())
+	}
+	return out
+}
+
+// localSubjects returns this host's subjects in all worlds, by their IDs.
+func localSubjects(worlds map[string]*policy.World) map[string]policy.Subject {
+	subjects := map[string]policy.Subject{}
+	for _, w := range worlds {
+		for _, subject := range w.Subjects {
+			if subject.Local {
+				subjects[subject.ID] = subject
+			}
+		}
+	}
+	return subjects
+}
+
+// containerRecords returns the records of the endpoints that have a container, by their IDs. It omits the ingress network.
+func (s *Service) containerRecords() map[string]*endpoint.Record {
 	records := map[string]*endpoint.Record{}
 	for _, r := range s.Agent.Table.All() {
 		if !r.Vacated() && r.Link != endpoint.None && !s.Cluster.Tables().Network(r.Network).GetIngress() {
 			records[r.ID] = r
 		}
 	}
-	subjectOf := func(r *endpoint.Record) policy.Subject {
-		if subject, known := subjects[r.VTEPID()]; known {
-			return subject
-		}
-		return policy.Subject{ID: r.VTEPID(), Name: r.Title(), Group: s.Cluster.Tables().Network(r.Network).GetName()}
-	}
+	return records
+}
 
-	for _, c := range docker {
-		for _, id := range slices.Sorted(maps.Keys(c.Identities)) {
-			r := records[id]
-			if r == nil {
-				continue
-			}
-			subject := subjectOf(r)
-			if identity := c.Identities[id]; identity.Described && r.Handover { // a network without policies has no labels yet
-				subject.Labels, subject.Names = identity.Labels, slices.Concat(subject.Names, identity.Names)
-			}
-			c.Subjects = append(c.Subjects, subject)
-			delete(records, id)
-		}
-		out.add(c.Container, c.Sandbox)
+// subjectOf returns the subject of a record. If its network has no policies, the subject has only a name.
+func (s *Service) subjectOf(r *endpoint.Record, subjects map[string]policy.Subject) policy.Subject {
+	if subject, known := subjects[r.VTEPID()]; known {
+		return subject
 	}
+	return policy.Subject{ID: r.VTEPID(), Name: r.Title(), Group: s.Cluster.Tables().Network(r.Network).GetName()}
+}
 
-	for _, own := range byContainer(records) {
-		first := own[0]
-		c := coverage.Container{Name: subjectOf(first).Name}
-		for _, r := range own {
-			c.Subjects = append(c.Subjects, subjectOf(r))
-			c.LabelsLost = c.LabelsLost || r.Identity.Lost
+// claimRecords removes the records of a Docker container from unclaimed, and returns their subjects.
+func (s *Service) claimRecords(c netpolicy.DockerContainer, unclaimed map[string]*endpoint.Record, subjects map[string]policy.Subject) (claimed []policy.Subject) {
+	for _, id := range slices.Sorted(maps.Keys(c.Identities)) {
+		r := unclaimed[id]
+		if r == nil {
+			continue
 		}
-		switch {
-		case !out.Protected(&c), first.Link != endpoint.Up, first.Namespace.Cookie == s.Agent.Table.Host.Home:
-		case first.Handover && !listed:
-			c.Unknown = "Docker has not listed the container's other networks and ports"
-		case !first.Handover:
-			c.Foreign, c.Unknown = foreignInterfaces(own)
+		subject := s.subjectOf(r, subjects)
+		if identity := c.Identities[id]; identity.Described && r.Handover { // a network without policies has no labels yet
+			subject.Labels, subject.Names = identity.Labels, slices.Concat(subject.Names, identity.Names)
 		}
-		out.add(c, first.Path())
+		claimed = append(claimed, subject)
+		delete(unclaimed, id)
 	}
-	return out
+	return claimed
+}
+
+// otherInterfaces returns the interfaces by which the container with the records own can bypass its policies, or why they are unknown.
+func (s *Service) otherInterfaces(own []*endpoint.Record, dockerListed bool) (foreign []string, unknown string) {
+	first := own[0]
+	isHost := first.Namespace.Cookie == s.Agent.Table.Host.Home
+	switch {
+	case first.Link != endpoint.Up || isHost:
+		return nil, ""
+	case !first.Handover: // Docker does not manage the namespace
+		return foreignInterfaces(own)
+	case !dockerListed:
+		return nil, "Docker has not listed the container's other networks and ports"
+	}
+	return nil, ""
 }
 
 func (s *hostSnapshot) add(c coverage.Container, namespace string) {

@@ -73,7 +73,9 @@ func (c *chooser) take(p *vtep.Published, port uint16) bool {
 	key := hostPort{p.UDP, p.SCTP, port}
 	overlaps := func(a netip.Addr) bool {
 		b := p.Address
-		return a == b || !a.IsValid() || !b.IsValid() || a.Is4() == b.Is4() && (a.IsUnspecified() || b.IsUnspecified())
+		eitherOnAll := !a.IsValid() || !b.IsValid()
+		wildcardCovers := a.Is4() == b.Is4() && (a.IsUnspecified() || b.IsUnspecified())
+		return a == b || eitherOnAll || wildcardCovers
 	}
 	addresses := []netip.Addr{p.Address}
 	if !p.Address.IsValid() {

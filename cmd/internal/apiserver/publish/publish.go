@@ -34,60 +34,88 @@ func Add(ports []vtep.Published, specs []string, others []vtep.Published) (all [
 			all, origin = append(all, p), append(origin, i)
 		}
 	}
-	if !slices.ContainsFunc(parsed, portspec.Spec.Dynamic) {
-		return all, origin, nil
-	}
-	free := newChooser(slices.Concat(all, others))
-	for k, i := range origin {
-		if p := &all[len(ports)+k]; p.Port == 0 {
-			if err := free.choose(p, parsed[i].Host); err != nil {
-				return nil, nil, api.Errorf(api.Refused, fmt.Sprintf("publish[%d]", i), "%w", err)
-			}
+	if slices.ContainsFunc(parsed, portspec.Spec.Dynamic) {
+		free := newChooser(slices.Concat(all, others))
+		if err := chooseDynamic(free, all[len(ports):], parsed, origin); err != nil {
+			return nil, nil, err
 		}
 	}
 	return all, origin, nil
 }
 
+// chooseDynamic gives a free host port to each element of added that has none. added[k] comes from specs[origin[k]].
+func chooseDynamic(free *chooser, added []vtep.Published, specs []portspec.Spec, origin []int) error {
+	for k, i := range origin {
+		if added[k].Port != 0 {
+			continue
+		}
+		if err := free.choose(&added[k], specs[i].Host); err != nil {
+			return api.Errorf(api.Refused, fmt.Sprintf("publish[%d]", i), "%w", err)
+		}
+	}
+	return nil
+}
+
 // Remove returns the ports of an endpoint without those that specs name. Each spec has to name at least one.
 func Remove(ports []vtep.Published, specs []string) ([]vtep.Published, error) {
-	left := map[hostPort][]int{} // indexes in ports
+	r := removal{ports: slices.Clone(ports), byHostPort: map[hostPort][]int{}}
 	for i, p := range ports {
-		left[keyOf(p)] = append(left[keyOf(p)], i)
+		r.byHostPort[keyOf(p)] = append(r.byHostPort[keyOf(p)], i)
 	}
-	ports = slices.Clone(ports)
 	for i, text := range specs {
 		field := fmt.Sprintf("unpublish[%d]", i)
 		s, err := portspec.ParseHost(text)
 		if err != nil {
 			return nil, api.Errorf(api.Invalid, field, "%w", err)
 		}
-		found := false
-		remove := func(address netip.Addr) {
-			for k := range uint16(s.Host.Len()) {
-				to := s.Endpoint.First
-				if s.Endpoint.Len() > 1 {
-					to += k
-				}
-				for _, at := range left[hostPort{s.UDP, s.SCTP, s.Host.First + k}] {
-					if p := &ports[at]; p.Port != 0 && p.Address == address && (to == 0 || to == p.ToPort) {
-						p.Port, found = 0, true
-					}
-				}
-			}
-		}
-		remove(s.Address)
-		switch {
-		case !s.Address.IsValid():
-			remove(netip.IPv4Unspecified())
-			remove(netip.IPv6Unspecified())
-		case s.Address.IsUnspecified() && !found: // e12dd05 stored 0.0.0.0 and :: as no address
-			remove(netip.Addr{})
-		}
+		found := r.mark(s)
 		if !found {
 			return nil, api.Errorf(api.NotFound, field, "%s is not published for this endpoint: see `overlayctl endpoint ls`", text)
 		}
 	}
-	return slices.DeleteFunc(ports, func(p vtep.Published) bool { return p.Port == 0 }), nil
+	return slices.DeleteFunc(r.ports, func(p vtep.Published) bool { return p.Port == removed }), nil
+}
+
+// removed replaces the host port of an entry that Remove will delete. Deleting it at once would shift the indexes.
+const removed = 0
+
+// removal holds the ports of an endpoint while Remove marks them.
+type removal struct {
+	ports      []vtep.Published
+	byHostPort map[hostPort][]int // indexes in ports
+}
+
+// mark marks the ports that a spec names as removed, and reports whether there were any.
+func (r *removal) mark(s portspec.Spec) bool {
+	found := r.markAt(s, s.Address)
+	if !s.Address.IsValid() { // a spec without an address also names the wildcard address of each family
+		found4 := r.markAt(s, netip.IPv4Unspecified())
+		found6 := r.markAt(s, netip.IPv6Unspecified())
+		return found || found4 || found6
+	}
+	if !found && s.Address.IsUnspecified() { // e12dd05 stored 0.0.0.0 and :: as no address
+		return r.markAt(s, netip.Addr{})
+	}
+	return found
+}
+
+// markAt is like mark, for the ports with exactly this host address.
+func (r *removal) markAt(s portspec.Spec, address netip.Addr) (found bool) {
+	for k := range uint16(s.Host.Len()) {
+		to := s.Endpoint.First
+		if s.Endpoint.Len() > 1 {
+			to += k
+		}
+		for _, at := range r.byHostPort[hostPort{s.UDP, s.SCTP, s.Host.First + k}] {
+			p := &r.ports[at]
+			targetMatches := to == 0 || to == p.ToPort // a spec need not name the container's port
+			if p.Port != removed && p.Address == address && targetMatches {
+				p.Port = removed
+				found = true
+			}
+		}
+	}
+	return found
 }
 
 // List returns ports as the API shows them.
