@@ -69,7 +69,11 @@ func (n *Node) recreate(ctx context.Context, in io.Reader, o Options) (index uin
 	l.Joined = math.MaxUint64 // this node is missing from the backup, which must not count as a removal
 	for store.NodeByName(l.Name) != nil {
 		if o.Name != "" {
-			return 0, Refusal{Kind: statev1.Error_KIND_EXISTS, Field: "restore.name", Message: fmt.Sprintf("the backup has a node %q: choose another name for this one", l.Name)}
+			return 0, Refusal{
+				Kind:    statev1.Error_KIND_EXISTS,
+				Field:   "restore.name",
+				Message: fmt.Sprintf("the backup has a node %q: choose another name for this one", l.Name),
+			}
 		}
 		l.Name = fmt.Sprintf("%.56s-%.6s", l.Name, l.NodeID)
 	}
@@ -187,7 +191,11 @@ func Recover(dir string) (string, error) {
 	if l == nil {
 		return "", ErrNotMember
 	}
-	l.Recovery, err = manager.Recover(cfg.raftDir(), consensus.Server{ID: l.NodeID, Address: netip.AddrPortFrom(l.Addresses[0], l.ControlPort).String(), Voter: true})
+	l.Recovery, err = manager.Recover(cfg.raftDir(), consensus.Server{
+		ID:      l.NodeID,
+		Address: netip.AddrPortFrom(l.Addresses[0], l.ControlPort).String(),
+		Voter:   true,
+	})
 	if err != nil {
 		return l.NodeID, err
 	}

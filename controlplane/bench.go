@@ -13,7 +13,9 @@ import (
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
 )
 
-type benchReceiver = func(ctx context.Context, from *statev1.Node, stream *connect.BidiStream[peerv1.BenchRequest, peerv1.BenchResponse]) error
+type benchReceiver = func(
+	ctx context.Context, from *statev1.Node, stream *connect.BidiStream[peerv1.BenchRequest, peerv1.BenchResponse],
+) error
 
 // SetBenchReceiver sets the handler for Bench of other nodes.
 func (n *Node) SetBenchReceiver(f benchReceiver) { register(&n.handlers, f) }
@@ -32,7 +34,8 @@ func (n *Node) Bench(ctx context.Context, x *statev1.Node, f func(context.Contex
 	case !coded:
 		return err
 	case e.Code() == connect.CodeUnimplemented:
-		return fmt.Errorf("%s runs an older release, which cannot take part in a benchmark: upgrade overlayd there to 0.3.0 or later", x.Name)
+		return fmt.Errorf("%s runs an older release, which cannot take part in a benchmark: upgrade overlayd there to 0.3.0 or later",
+			x.Name)
 	case connect.IsWireError(err) && e.Code() != connect.CodeCanceled:
 		return fmt.Errorf("%s: %s", x.Name, e.Message())
 	}

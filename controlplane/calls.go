@@ -30,7 +30,8 @@ const (
 
 // silent is the error for a node that cannot be reached.
 func silent(subject string, x *statev1.Node) error {
-	return fmt.Errorf("%s does not answer on its control port, TCP %d: start overlayd there, or open that port in the firewalls", subject, x.ControlPort)
+	return fmt.Errorf("%s does not answer on its control port, TCP %d: start overlayd there, or open that port in the firewalls",
+		subject, x.ControlPort)
 }
 
 // Capture receives packets from another node, given by its ID, until ctx ends or send fails.
@@ -125,7 +126,9 @@ func (n *Node) Answers(ctx context.Context, node *statev1.Node) bool {
 
 // diagnose queries the nodes. If test is set, it retries a failed request through a node that reports no symptom for
 // the target.
-func diagnose(ctx context.Context, peers *peer.Client, nodes []*statev1.Node, test bool) []peer.Answer[*statev1.Node, *peerv1.DiagnoseResponse] {
+func diagnose(
+	ctx context.Context, peers *peer.Client, nodes []*statev1.Node, test bool,
+) []peer.Answer[*statev1.Node, *peerv1.DiagnoseResponse] {
 	ask := func(x *statev1.Node, relayTo string) (*peerv1.DiagnoseResponse, error) {
 		return peer.Ask(ctx, peers.Node(x, diagnoseTime), peer.Conn.Diagnose, &peerv1.DiagnoseRequest{Test: test, RelayTo: relayTo})
 	}
@@ -133,7 +136,8 @@ func diagnose(ctx context.Context, peers *peer.Client, nodes []*statev1.Node, te
 	return peer.AskAll(nodes, func(x *statev1.Node) (*peerv1.DiagnoseResponse, error) {
 		a := direct[slices.Index(nodes, x)]
 		for i := 0; test && a.Err != nil && i < len(direct); i++ {
-			if r := direct[i].Value.GetReport(); r != nil && !slices.ContainsFunc(r.Symptoms, func(s *peerv1.Symptom) bool { return s.Peer == x.Name }) {
+			aboutNode := func(s *peerv1.Symptom) bool { return s.Peer == x.Name }
+			if r := direct[i].Value.GetReport(); r != nil && !slices.ContainsFunc(r.Symptoms, aboutNode) {
 				return ask(direct[i].From, x.Id)
 			}
 		}
@@ -166,9 +170,12 @@ func (n *Node) reports(ctx context.Context, test, symptoms bool) (reports []*pee
 			})
 		default:
 			r.Findings = append(r.Findings, &overlaydv1.Finding{
-				Weight: api.WeightRisk, Check: "node_silent", Node: x.Name,
-				Problem: fmt.Sprintf("this node does not answer on its control port, TCP %d", x.ControlPort), Effect: "problems on this node are not reported",
-				Remedy: "start overlayd there, or open that port in the firewalls",
+				Weight:  api.WeightRisk,
+				Check:   "node_silent",
+				Node:    x.Name,
+				Problem: fmt.Sprintf("this node does not answer on its control port, TCP %d", x.ControlPort),
+				Effect:  "problems on this node are not reported",
+				Remedy:  "start overlayd there, or open that port in the firewalls",
 			})
 			m.log.Debug("cannot diagnose another node", "peer", x.Name, "error", a.Err)
 		}

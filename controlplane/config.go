@@ -83,7 +83,8 @@ func (c *Config) complete() error {
 func (c *Config) writable() error {
 	f, err := os.CreateTemp(c.Dir, "writable.*")
 	if err != nil {
-		return fmt.Errorf("the data directory %s cannot be written: %w: make it writable, or set data_dir to another one", c.Dir, errors.Unwrap(err))
+		return fmt.Errorf("the data directory %s cannot be written: %w: make it writable, or set data_dir to another one",
+			c.Dir, errors.Unwrap(err))
 	}
 	return errors.Join(f.Close(), os.Remove(f.Name()))
 }

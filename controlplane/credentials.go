@@ -106,7 +106,8 @@ func (c *credentials) fetchKeys(ctx context.Context) (err error) {
 func (c *credentials) fetchRelayedKeys(ctx context.Context) error {
 	var errs []error
 	for _, via := range c.sync.Relays() {
-		res, err := peer.Ask(ctx, c.peers.Relayed(via, peer.CallTimeout), peer.Conn.GetKeys, &peerv1.GetKeysRequest{Index: max(c.relayedIndex, c.index.Load())})
+		req := &peerv1.GetKeysRequest{Index: max(c.relayedIndex, c.index.Load())}
+		res, err := peer.Ask(ctx, c.peers.Relayed(via, peer.CallTimeout), peer.Conn.GetKeys, req)
 		if err == nil {
 			err = c.useKeys(res.GossipKeys, res.Managers)
 		}
@@ -241,7 +242,8 @@ func (c *credentials) renew(ctx context.Context, rekey bool) error {
 			creds, err = renewed(res.Certificate, res.CaCertificate)
 		}
 		if now := time.Now(); err == nil && !creds.InTime(now) {
-			return peer.Unavailable(fmt.Errorf("the new certificate is valid from %v to %v, and the clock of this host says %v: set the clocks of this host and of the manager", creds.NotBefore(), creds.NotAfter(), now.UTC().Truncate(time.Second)))
+			return peer.Unavailable(fmt.Errorf("the new certificate is valid from %v to %v, and the clock of this host says %v: "+
+				"set the clocks of this host and of the manager", creds.NotBefore(), creds.NotAfter(), now.UTC().Truncate(time.Second)))
 		}
 		return err
 	}

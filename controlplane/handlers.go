@@ -121,7 +121,8 @@ func (m *member) mux() http.Handler {
 	mux.Handle(forMembers("GET "+sourcePath, http.HandlerFunc(serveSource)))
 	mux.Handle(forMembers("GET "+callBackPath, http.HandlerFunc(m.serveCallBack)))
 	mux.Handle(forMembers("GET "+replica.JournalPath, &m.sync.Journal))
-	mux.Handle(forMembers(peer.AnnounceProcedure, connect.NewUnaryHandlerSimple(peer.AnnounceProcedure, s.announced, connect.WithReadMaxBytes(maxAnnouncement))))
+	announce := connect.NewUnaryHandlerSimple(peer.AnnounceProcedure, s.announced, connect.WithReadMaxBytes(maxAnnouncement))
+	mux.Handle(forMembers(peer.AnnounceProcedure, announce))
 	return mux
 }
 
@@ -153,7 +154,8 @@ func (s services) Capture(ctx context.Context, req *peerv1.CaptureRequest, strea
 	if err != nil {
 		return err
 	}
-	s.peers.Log.Info("another node captures packets here", "peer", s.peers.Replica.Node(peer.CallerOf(ctx).NodeID).GetName(), "vni", req.Vni, "filter", req.Filter)
+	s.peers.Log.Info("another node captures packets here",
+		"peer", s.peers.Replica.Node(peer.CallerOf(ctx).NodeID).GetName(), "vni", req.Vni, "filter", req.Filter)
 	return capture(ctx, req, func(res *overlaydv1.CaptureResponse) error {
 		return stream.Send(&peerv1.CaptureResponse{Captured: res})
 	})

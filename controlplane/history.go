@@ -65,7 +65,10 @@ func (n *Node) History(ctx context.Context, filter *overlaydv1.ListEventsRequest
 			out.Events, out.Nodes = append(out.Events, events...), append(out.Nodes, x.Name)
 			out.Omitted += a.Value.Omitted
 		case connect.CodeOf(a.Err) == connect.CodeUnimplemented:
-			out.Missing = append(out.Missing, &overlaydv1.MissingNode{Node: x.Name, Reason: "it runs an older release, which records no events: upgrade overlayd there to 0.4.0 or later"})
+			out.Missing = append(out.Missing, &overlaydv1.MissingNode{
+				Node:   x.Name,
+				Reason: "it runs an older release, which records no events: upgrade overlayd there to 0.4.0 or later",
+			})
 		default:
 			out.Missing = append(out.Missing, &overlaydv1.MissingNode{Node: x.Name, Reason: silent("it", x).Error()})
 			m.log.Debug("a node sent no events", "peer", x.Name, "error", a.Err)

@@ -32,7 +32,10 @@ func (l Listing) Missing() *overlaydv1.MissingNode {
 	if l.Answer == nil {
 		return &overlaydv1.MissingNode{Node: l.Node.Name, Reason: silent("it", l.Node).Error()}
 	}
-	return &overlaydv1.MissingNode{Node: l.Node.Name, Reason: "it runs an older release: run the command there, or upgrade overlayd to 0.5.0 or later"}
+	return &overlaydv1.MissingNode{
+		Node:   l.Node.Name,
+		Reason: "it runs an older release: run the command there, or upgrade overlayd to 0.5.0 or later",
+	}
 }
 
 // Listings returns one Listing for each other node, sorted by name. It does not ask the nodes that gossip reports dead.

@@ -75,10 +75,12 @@ func loadLocal(file string) (*local, error) {
 		return nil, fmt.Errorf("%s is damaged: %w: restore it, or remove the data directory and join again", file, err)
 	}
 	if l.Version > portVersion {
-		return nil, fmt.Errorf("%s is of a newer release (format version %d), and this one reads version %d: install the newer release again", file, l.Version, portVersion)
+		return nil, fmt.Errorf("%s is of a newer release (format version %d), and this one reads version %d: "+
+			"install the newer release again", file, l.Version, portVersion)
 	}
 	if l.ClusterID == "" || l.NodeID == "" || checkAddresses(l.Addresses) != nil {
-		return nil, fmt.Errorf("%s lacks the cluster, the node or an address: restore it, or remove the data directory and join again", file)
+		return nil, fmt.Errorf("%s lacks the cluster, the node or an address: restore it, or remove the data directory and join again",
+			file)
 	}
 	return l, nil
 }

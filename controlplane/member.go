@@ -83,10 +83,24 @@ func newMember(n *Node, l *local, creds *identity.Credentials) *member {
 	m.peers = &peer.Client{Creds: identity.NewCurrent(creds), Network: n.cfg.Simulation.network(), Log: m.log}
 	m.sync = replica.NewSyncer(n.replica, m.peers, m.health)
 	m.manager = &manager.Manager{
-		Peers: m.peers, Replica: m.sync, Health: m.health, Dir: n.cfg.raftDir(), Timing: n.cfg.Timing, KeyRest: n.cfg.rest, Recovery: l.Recovery,
-		Propose: m.propose, Admit: n.cfg.Admit, ForeignVNIs: n.cfg.ForeignVNIs, EarlyNetworks: func() []string { return m.file.get().EarlyNetworks },
+		Peers:         m.peers,
+		Replica:       m.sync,
+		Health:        m.health,
+		Dir:           n.cfg.raftDir(),
+		Timing:        n.cfg.Timing,
+		KeyRest:       n.cfg.rest,
+		Recovery:      l.Recovery,
+		Propose:       m.propose,
+		Admit:         n.cfg.Admit,
+		ForeignVNIs:   n.cfg.ForeignVNIs,
+		EarlyNetworks: func() []string { return m.file.get().EarlyNetworks },
 	}
-	m.peers.Directory = peer.Directory{Self: m.self, Replica: n.Tables(), Store: m.manager.Store, Saved: func() []peer.Manager { return m.file.get().Managers }}
+	m.peers.Directory = peer.Directory{
+		Self:    m.self,
+		Replica: n.Tables(),
+		Store:   m.manager.Store,
+		Saved:   func() []peer.Manager { return m.file.get().Managers },
+	}
 	m.peers.Creds.Vouch(m.peers.Vouch)
 	m.roleDue, m.earlyDue, m.clones = m.sync.Changes(), m.sync.Changes(), clone.New(m.peers, m.sync.Changes())
 	m.split = split.New(m.manager)
@@ -96,7 +110,13 @@ func newMember(n *Node, l *local, creds *identity.Credentials) *member {
 	}
 	m.gossip = &gossiper{
 		peers: m.peers, file: m.file, simulation: n.cfg.Simulation, moved: m.sync.Changes(), nodes: m.sync.Changes(),
-		hooks: gossip.Config{PacketSize: n.gossipPayload, Deliver: m.sync.Deliver, State: n.replica.Digest, Behind: m.sync.Compare, Conflict: m.clones.Conflict},
+		hooks: gossip.Config{
+			PacketSize: n.gossipPayload,
+			Deliver:    m.sync.Deliver,
+			State:      n.replica.Digest,
+			Behind:     m.sync.Compare,
+			Conflict:   m.clones.Conflict,
+		},
 	}
 	m.gossip.hooks.Beacon = m.heardBeacon
 	m.sync.Raft, m.manager.Follow = m.manager, m.creds.follow

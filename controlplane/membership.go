@@ -86,9 +86,16 @@ func (n *Node) Init(ctx context.Context, o Options) (Tokens, error) {
 	if err != nil {
 		return Tokens{}, err
 	}
-	boot := &statev1.Bootstrap{ClusterId: l.ClusterID, Node: l.wire(m.self.VXLANPort, m.creds.Load(), statev1.Role_ROLE_MANAGER), Secrets: secrets}
+	boot := &statev1.Bootstrap{
+		ClusterId: l.ClusterID,
+		Node:      l.wire(m.self.VXLANPort, m.creds.Load(), statev1.Role_ROLE_MANAGER),
+		Secrets:   secrets,
+	}
 	m.create = func(ctx context.Context, s *manager.Server) (*statev1.Result, error) {
-		return s.Propose(ctx, &statev1.Command{Version: min(n.cfg.rules, initialVersion), Kind: &statev1.Command_Bootstrap{Bootstrap: boot}})
+		return s.Propose(ctx, &statev1.Command{
+			Version: min(n.cfg.rules, initialVersion),
+			Kind:    &statev1.Command_Bootstrap{Bootstrap: boot},
+		})
 	}
 	if err := n.start(ctx, m); err != nil {
 		return Tokens{}, fmt.Errorf("create a cluster: %w", err)
@@ -158,7 +165,12 @@ func (n *Node) Join(ctx context.Context, token string, remotes []string, o Optio
 	if err != nil {
 		return nil, err
 	}
-	req := &peerv1.JoinRequest{TokenSecret: t.Secret, CertificateRequest: csr, Node: l.wire(n.cfg.vxlanPort(l), nil, statev1.Role_ROLE_UNSPECIFIED), Rules: n.cfg.rules}
+	req := &peerv1.JoinRequest{
+		TokenSecret:        t.Secret,
+		CertificateRequest: csr,
+		Node:               l.wire(n.cfg.vxlanPort(l), nil, statev1.Role_ROLE_UNSPECIFIED),
+		Rules:              n.cfg.rules,
+	}
 	ask := func(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.JoinResponse, error) {
 		return joinAny(ctx, n.cfg.Simulation.network(), t, remotes, req)
 	}
@@ -195,7 +207,8 @@ func (n *Node) Join(ctx context.Context, token string, remotes []string, o Optio
 		return nil, fmt.Errorf("join the cluster: %w", err)
 	}
 	if !m.await(ctx, l.Joined) { // the operator's next command on this node sees the cluster
-		return nil, fmt.Errorf("this node has joined, but has not received the state of the cluster yet: %w; see `overlayctl cluster status`", cmp.Or(ctx.Err(), errGone))
+		return nil, fmt.Errorf("this node has joined, but has not received the state of the cluster yet: "+
+			"%w; see `overlayctl cluster status`", cmp.Or(ctx.Err(), errGone))
 	}
 	return res.Node, nil
 }
@@ -219,7 +232,12 @@ func (m *member) rejoin(ctx context.Context, t identity.Token, remotes []string,
 			self.Addresses = append(self.Addresses, a.String())
 		}
 	}
-	res, err := joinAny(ctx, m.peers.Network, t, remotes, &peerv1.JoinRequest{TokenSecret: t.Secret, CertificateRequest: csr, Node: self, Rules: m.self.Version})
+	res, err := joinAny(ctx, m.peers.Network, t, remotes, &peerv1.JoinRequest{
+		TokenSecret:        t.Secret,
+		CertificateRequest: csr,
+		Node:               self,
+		Rules:              m.self.Version,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -242,7 +260,8 @@ func (m *member) rejoin(ctx context.Context, t identity.Token, remotes []string,
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	if !m.await(ctx, res.Node.GetIndex()) {
-		return nil, fmt.Errorf("this node is back in the cluster, but has not received its state yet: %w; see `overlayctl cluster status`", cmp.Or(ctx.Err(), errGone))
+		return nil, fmt.Errorf("this node is back in the cluster, but has not received its state yet: %w; see `overlayctl cluster status`",
+			cmp.Or(ctx.Err(), errGone))
 	}
 	// The disk may have been copied while this node was offline, so get a certificate for a new key.
 	if err := m.creds.renew(ctx, true); err != nil {
@@ -253,7 +272,9 @@ func (m *member) rejoin(ctx context.Context, t identity.Token, remotes []string,
 
 // joinAny tries each manager in turn. It retries while a manager returns a transient error, for example during an
 // election. It verifies the CA in the response against the token.
-func joinAny(ctx context.Context, network *wire.Network, t identity.Token, remotes []string, req *peerv1.JoinRequest) (*peerv1.JoinResponse, error) {
+func joinAny(
+	ctx context.Context, network *wire.Network, t identity.Token, remotes []string, req *peerv1.JoinRequest,
+) (*peerv1.JoinResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	var final error
@@ -271,13 +292,16 @@ func joinAny(ctx context.Context, network *wire.Network, t identity.Token, remot
 	return res, t.VerifyCA(res.CaCertificate)
 }
 
-func joinOnce(ctx context.Context, network *wire.Network, t identity.Token, remotes []string, req *peerv1.JoinRequest) (*peerv1.JoinResponse, error) {
+func joinOnce(
+	ctx context.Context, network *wire.Network, t identity.Token, remotes []string, req *peerv1.JoinRequest,
+) (*peerv1.JoinResponse, error) {
 	var errs []error
 	for i, remote := range remotes {
 		if _, _, err := net.SplitHostPort(remote); err != nil {
 			remote = net.JoinHostPort(strings.Trim(remote, "[]"), strconv.Itoa(DefaultControlPort))
 		}
-		res, err := peer.Ask(ctx, peer.Dialed(remote, peer.Share(ctx, leaderTimeout, len(remotes)-i), func(ctx context.Context) (*tls.Conn, error) {
+		timeout := peer.Share(ctx, leaderTimeout, len(remotes)-i)
+		res, err := peer.Ask(ctx, peer.Dialed(remote, timeout, func(ctx context.Context) (*tls.Conn, error) {
 			return network.Connect(ctx, remote, identity.JoinTLS(t), peer.ProtocolAPI)
 		}), peer.Conn.Join, req)
 		if err == nil {
@@ -304,7 +328,8 @@ func withAdvice(remote string, err error) error {
 	case errors.As(err, &name):
 		advice = fmt.Sprintf("the name %s cannot be resolved: give the address", host)
 	case errors.Is(err, syscall.ECONNREFUSED):
-		advice = fmt.Sprintf("nothing listens there: the port is %d unless that host's configuration says otherwise, and `overlayctl init` has to have run there", DefaultControlPort)
+		advice = fmt.Sprintf("nothing listens there: the port is %d unless that host's configuration says otherwise, "+
+			"and `overlayctl init` has to have run there", DefaultControlPort)
 	case errors.Is(err, identity.ErrOtherRole):
 		advice = "that host is a worker: join through a manager, which `overlayctl node ls` there lists"
 	case connect.CodeOf(err) == connect.CodeDeadlineExceeded && !connect.IsWireError(err):

@@ -84,7 +84,8 @@ func New(cfg Config) (*Node, error) {
 		return nil, &DataError{fmt.Errorf("load the identity of node %s: %w", l.Name, err)}
 	}
 	if creds.NodeID() != l.NodeID || creds.ClusterID() != l.ClusterID {
-		return nil, &DataError{fmt.Errorf("%s is for node %s of cluster %s, but the certificate beside it is for node %s of cluster %s: restore both from one backup, or remove the data directory and join again",
+		return nil, &DataError{fmt.Errorf("%s is for node %s of cluster %s, but the certificate beside it is for node %s of cluster %s: "+
+			"restore both from one backup, or remove the data directory and join again",
 			cfg.localFile(), l.NodeID, l.ClusterID, creds.NodeID(), creds.ClusterID())}
 	}
 	if version := cfg.localVersion(l); l.VXLANPort != 0 && l.Version != version { // underlay.port was set or removed
@@ -100,7 +101,8 @@ func New(cfg Config) (*Node, error) {
 	if cfg.MinIndex != nil {
 		saved, needed := n.Tables().Index(), cfg.MinIndex(l.NodeID)
 		if n.replica.Require(needed) {
-			n.log.Warn("the saved replica is older than the rules in the kernel; keeping them until a manager answers", "index", saved, "needed", needed)
+			n.log.Warn("the saved replica is older than the rules in the kernel; keeping them until a manager answers",
+				"index", saved, "needed", needed)
 		}
 	}
 	n.member.Store(newMember(n, l, creds))
@@ -200,7 +202,8 @@ func (m *member) bind(machine string) {
 	}
 	m.file.set(func(l *local) { l.Machine = machine }) // saved with the next change
 	if was != "" {
-		m.log.Warn("the data directory comes from another machine, which does not answer, so this one replaces it. If both should run, run `overlayctl leave --force` on one of them and join again", "was", was, "is", machine)
+		m.log.Warn("the data directory comes from another machine, which does not answer, so this one replaces it. If both should run, run `overlayctl leave --force` on one of them and join again",
+			"was", was, "is", machine)
 	}
 }
 

@@ -85,7 +85,8 @@ func (n *Node) Fresh(ctx context.Context) error {
 	defer cancel()
 	index, err := peer.Retry(ctx, func() (uint64, error) { return m.manager.ReadIndex(ctx, false) })
 	if err == nil && !m.await(ctx, index) {
-		return peer.Errorf(connect.CodeUnavailable, "this node's replica is at index %d and has not caught up to %d", n.Tables().Index(), index)
+		return peer.Errorf(connect.CodeUnavailable,
+			"this node's replica is at index %d and has not caught up to %d", n.Tables().Index(), index)
 	}
 	return err
 }

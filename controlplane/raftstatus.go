@@ -62,7 +62,12 @@ func (n *Node) Raft(ctx context.Context) (RaftStatus, error) {
 	}
 	out := RaftStatus{Leader: best.Leader, Index: best.Index, Term: best.Term}
 	for _, x := range best.Servers {
-		out.Servers = append(out.Servers, RaftServer{ID: x.Id, Address: x.Address, Voter: x.Voter, Trouble: troubleOf(x, answers, best.Leader)})
+		out.Servers = append(out.Servers, RaftServer{
+			ID:      x.Id,
+			Address: x.Address,
+			Voter:   x.Voter,
+			Trouble: troubleOf(x, answers, best.Leader),
+		})
 	}
 	return out, nil
 }

@@ -50,7 +50,9 @@ func (m *member) synced(ctx context.Context, err error) {
 		return
 	}
 	if errors.Is(err, identity.ErrOtherAuthority) {
-		m.health.SetText(otherAuthority, "", "the authority of the cluster was replaced while this node was away, and the managers and this node do not trust each other any more")
+		m.health.SetText(otherAuthority, "",
+			"the authority of the cluster was replaced while this node was away, "+
+				"and the managers and this node do not trust each other any more")
 	}
 	if ctx.Err() == nil && m.missing(ctx) && loop.Sleep(ctx, membershipAgain) && m.missing(ctx) {
 		m.log.Warn("this node was removed from the cluster while it was away; deleting its keys, and no longer forwarding for the cluster")

@@ -40,10 +40,14 @@ func (n *Node) SealKey(ctx context.Context, node string, askBack bool) (seal.Key
 		return seal.Key{}, fmt.Errorf("node %s is not another member of the cluster", node)
 	}
 	if c := m.creds.Load(); !c.InTime(time.Now()) {
-		return seal.Key{}, fmt.Errorf("the certificate of this node is valid from %v to %v, and other nodes give no keys to it now: this node renews it as soon as a manager answers; compare the clocks", c.NotBefore(), c.NotAfter())
+		return seal.Key{}, fmt.Errorf("the certificate of this node is valid from %v to %v, and other nodes give no keys to it now: "+
+			"this node renews it as soon as a manager answers; compare the clocks", c.NotBefore(), c.NotAfter())
 	}
 	random := newSealRandom()
-	res, err := peer.Ask(ctx, m.peers.Node(other, peer.CallTimeout), peer.Conn.GetSealKey, &peerv1.GetSealKeyRequest{Random: random, AskBack: askBack})
+	res, err := peer.Ask(ctx, m.peers.Node(other, peer.CallTimeout), peer.Conn.GetSealKey, &peerv1.GetSealKeyRequest{
+		Random:  random,
+		AskBack: askBack,
+	})
 	if connect.CodeOf(err) == connect.CodeUnimplemented {
 		return seal.Key{}, errors.New("it runs a release that does not know encrypted networks: upgrade overlayd there to 0.2.0 or later")
 	}

@@ -78,18 +78,21 @@ func (n *Node) findings(now time.Time) []*overlaydv1.Finding {
 	skews := m.peers.Clocks.Skews(now)
 	for _, at := range slices.Sorted(maps.Keys(skews)) {
 		add(api.WeightRisk, "clock", fmt.Sprintf("the clock of this host is %v that of the manager at %s", skews[at], at),
-			fmt.Sprintf("nodes refuse each other's new certificates when clocks are over %v apart", time.Hour), "synchronize both clocks, for example "+
-				"with `timedatectl set-ntp true`")
+			fmt.Sprintf("nodes refuse each other's new certificates when clocks are over %v apart", time.Hour),
+			"synchronize both clocks, for example with `timedatectl set-ntp true`")
 	}
 	switch c := m.creds.Load(); {
 	case m.health.Text(otherAuthority, "") != "": // the node needs a token, and a renewal would not help
 	case !c.InTime(now):
-		add(api.WeightLoss, "certificate", fmt.Sprintf("the other nodes refuse this one, whose certificate is valid from %s to %s, while its clock says %s: it gets a new one as soon as a manager answers; if that takes more than a minute, compare the clocks of the hosts, and see the log",
+		add(api.WeightLoss, "certificate", fmt.Sprintf("the other nodes refuse this one, whose certificate is valid from %s to %s, "+
+			"while its clock says %s: it gets a new one as soon as a manager answers; "+
+			"if that takes more than a minute, compare the clocks of the hosts, and see the log",
 			stamp(c.NotBefore()), stamp(c.NotAfter()), stamp(now)), "", "")
 	case now.After(c.NotAfter().Add(-c.NotAfter().Sub(c.NotBefore()) / lateRenewal)):
-		add(api.WeightRisk, "certificate", fmt.Sprintf("the certificate of this node ends on %s, and no manager has renewed it, which is due since %s", stamp(c.NotAfter()), stamp(c.RenewAt())),
-			"the other nodes refuse this one from then on", "check its log for the renewal error, and make sure that this "+
-				"host can reach a manager")
+		add(api.WeightRisk, "certificate", fmt.Sprintf("the certificate of this node ends on %s, "+
+			"and no manager has renewed it, which is due since %s", stamp(c.NotAfter()), stamp(c.RenewAt())),
+			"the other nodes refuse this one from then on",
+			"check its log for the renewal error, and make sure that this host can reach a manager")
 	}
 	if at := m.manager.LostChanges(); at != nil && time.Since(*at) < lostChangesFor {
 		add(api.WeightLoss, "changes_lost", fmt.Sprintf("on %s %s", stamp(*at), manager.LostChangesText), "", "")
@@ -102,7 +105,8 @@ func (n *Node) findings(now time.Time) []*overlaydv1.Finding {
 	var fs unix.Statfs_t
 	err := unix.Statfs(n.cfg.Dir, &fs)
 	if free := fs.Bavail * uint64(fs.Bsize); err == nil && free < minFreeSpace && m.creds.Load().Role() == statev1.Role_ROLE_MANAGER {
-		add(api.WeightRisk, "disk", fmt.Sprintf("%d MiB are free in %s", free>>20, n.cfg.Dir), "this manager takes no part in changes when the disk is full", fmt.Sprintf("make room, at least %d MiB", minFreeSpace>>20))
+		add(api.WeightRisk, "disk", fmt.Sprintf("%d MiB are free in %s", free>>20, n.cfg.Dir),
+			"this manager takes no part in changes when the disk is full", fmt.Sprintf("make room, at least %d MiB", minFreeSpace>>20))
 	}
 	return out
 }

@@ -15,12 +15,16 @@ import (
 func (n *Node) SetSwarmNode(h peerv1connect.SwarmNodeServiceHandler) { register(&n.handlers, h) }
 
 // AskSwarmNode calls ask with a client for a node, at the addresses in x. An older release answers with connect.CodeUnimplemented.
-func (n *Node) AskSwarmNode(ctx context.Context, x *statev1.Node, ask func(context.Context, peerv1connect.SwarmNodeServiceClient) error) error {
+func (n *Node) AskSwarmNode(
+	ctx context.Context, x *statev1.Node, ask func(context.Context, peerv1connect.SwarmNodeServiceClient) error,
+) error {
 	m, err := n.current()
 	if err != nil {
 		return err
 	}
-	return m.peers.Node(x, peer.CallTimeout)(ctx, func(ctx context.Context, c peer.Conn) error { return ask(ctx, c.SwarmNodeServiceClient) })
+	return m.peers.Node(x, peer.CallTimeout)(ctx, func(ctx context.Context, c peer.Conn) error {
+		return ask(ctx, c.SwarmNodeServiceClient)
+	})
 }
 
 // swarmService passes the requests of managers to the daemon's handler.
@@ -28,7 +32,9 @@ type swarmService struct{ node *Node }
 
 type swarmHandler = peerv1connect.SwarmNodeServiceHandler
 
-func serveSwarm[Req, Res any](ctx context.Context, n *Node, method func(swarmHandler, context.Context, *Req) (*Res, error), req *Req) (*Res, error) {
+func serveSwarm[Req, Res any](
+	ctx context.Context, n *Node, method func(swarmHandler, context.Context, *Req) (*Res, error), req *Req,
+) (*Res, error) {
 	if _, worker := n.CallingWorker(ctx); worker {
 		return nil, peer.Errorf(connect.CodePermissionDenied, "only managers may ask for this node's Swarm")
 	}

@@ -52,7 +52,8 @@ func (c *Config) usePort(l *local, o Options, port uint16) error {
 func (c *Config) firstPort(l *local, o Options) error {
 	port := cmp.Or(o.VXLANPort, c.vxlanPort(l))
 	if c.VXLANPort != 0 && port != c.VXLANPort {
-		return invalid("options.vxlan_port", fmt.Sprintf("the daemon's configuration sets underlay.port to %d: ask for that port, or remove the key and restart overlayd", c.VXLANPort))
+		return invalid("options.vxlan_port", fmt.Sprintf("the daemon's configuration sets underlay.port to %d: "+
+			"ask for that port, or remove the key and restart overlayd", c.VXLANPort))
 	}
 	err := c.usePort(l, o, port)
 	if err == nil {
@@ -63,7 +64,8 @@ func (c *Config) firstPort(l *local, o Options) error {
 	}
 	for free := uint16(DefaultVXLANPort + 1); free < DefaultVXLANPort+10; free++ {
 		if free != port && c.usePort(&local{}, o, free) == nil {
-			return peer.Refusef("%v; `overlayctl init --vxlan-port %d` creates the cluster on another port, and joining hosts follow", err, free)
+			return peer.Refusef("%v; `overlayctl init --vxlan-port %d` creates the cluster on another port, and joining hosts follow",
+				err, free)
 		}
 	}
 	return peer.Refusef("%v", err)

@@ -17,6 +17,8 @@ type authorityService struct {
 	authorities Authorities
 }
 
-func (s authorityService) RotateAuthority(ctx context.Context, req *overlaydv1.RotateAuthorityRequest) (*overlaydv1.RotateAuthorityResponse, error) {
+func (s authorityService) RotateAuthority(
+	ctx context.Context, req *overlaydv1.RotateAuthorityRequest,
+) (*overlaydv1.RotateAuthorityResponse, error) {
 	return call(ctx, s.clusterService, "RotateAuthority", req, unchecked, s.authorities.RotateAuthority)
 }

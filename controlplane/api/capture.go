@@ -32,7 +32,9 @@ type captureService struct {
 	stop     <-chan struct{}
 }
 
-func (s captureService) Capture(ctx context.Context, req *overlaydv1.CaptureRequest, stream *connect.ServerStream[overlaydv1.CaptureResponse]) error {
+func (s captureService) Capture(
+	ctx context.Context, req *overlaydv1.CaptureRequest, stream *connect.ServerStream[overlaydv1.CaptureResponse],
+) error {
 	if err := checkCapture(req); err != nil {
 		return err
 	}

@@ -148,7 +148,8 @@ func checkUpdateNetwork(req *overlaydv1.UpdateNetworkRequest) error {
 		return err
 	}
 	if req.Internal == nil && req.Metadata == nil && req.FloodRate == nil && req.ServiceAddresses == nil {
-		return invalid("internal", "neither it nor metadata nor flood_rate nor service_addresses is set, so nothing would change; set one of them")
+		return invalid("internal",
+			"neither it nor metadata nor flood_rate nor service_addresses is set, so nothing would change; set one of them")
 	}
 	return cmp.Or(checkEgress(req.GetInternal(), req.GetMetadata()), checkFloodRate(req.GetFloodRate()))
 }
@@ -178,7 +179,9 @@ func checkAddEndpoint(req *overlaydv1.AddEndpointRequest) error {
 	for i, s := range req.Aliases {
 		// Docker generates names with underscores.
 		if len(s) > maxName || !namePattern.MatchString(strings.ReplaceAll(s, "_", "a")) {
-			return invalid(element("aliases", i), "%s cannot be a name; use 1 to %d lower-case letters, digits, hyphens and underscores, with no hyphen at either end", show(s), maxName)
+			return invalid(element("aliases", i),
+				"%s cannot be a name; use 1 to %d lower-case letters, digits, hyphens and underscores, with no hyphen at either end",
+				show(s), maxName)
 		}
 	}
 	if err := checkEndpointIPs(req.Ips); err != nil {
@@ -223,7 +226,10 @@ func checkUpdateEndpoint(req *overlaydv1.UpdateEndpointRequest) error {
 	if err := cmp.Or(checkDockerRef("network", req.Network), checkDockerRef("endpoint", req.Endpoint)); err != nil {
 		return err
 	}
-	if len(req.Publish)+len(req.Unpublish)+len(req.AllowAddresses)+len(req.DisallowAddresses)+len(req.AllowMacs)+len(req.DisallowMacs)+len(req.Labels)+len(req.RemoveLabels) == 0 && req.Router == nil {
+	ports := len(req.Publish) + len(req.Unpublish)
+	permissions := len(req.AllowAddresses) + len(req.DisallowAddresses) + len(req.AllowMacs) + len(req.DisallowMacs)
+	labels := len(req.Labels) + len(req.RemoveLabels)
+	if ports+permissions+labels == 0 && req.Router == nil {
 		return invalid("publish", "nothing is set, so nothing would change; set a port, an address, a MAC address, a label or router")
 	}
 	return cmp.Or(
@@ -280,7 +286,8 @@ func checkLabels(field string, list []string, values bool) error {
 	}
 	for i, s := range list {
 		if key, value, has := strings.Cut(s, "="); has != values || !policy.IsLabel(key, value) {
-			return invalid(element(field, i), "%s is not a label; write %s with at most %d letters, digits and _ . / @ + -", show(s), form, policy.MaxLabel)
+			return invalid(element(field, i),
+				"%s is not a label; write %s with at most %d letters, digits and _ . / @ + -", show(s), form, policy.MaxLabel)
 		}
 	}
 	return nil

@@ -217,7 +217,8 @@ func Message(err error) string {
 		return dial.Error()
 	}
 	if connectionLost(err) {
-		return "overlayd stopped before it answered: check whether your request took effect, for instance with `overlayctl endpoint ls`, before you try again"
+		return "overlayd stopped before it answered: " +
+			"check whether your request took effect, for instance with `overlayctl endpoint ls`, before you try again"
 	}
 	if ce, ok := errors.AsType[*connect.Error](err); ok {
 		return ce.Message()

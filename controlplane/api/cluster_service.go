@@ -35,12 +35,21 @@ type upgradeService struct {
 	upgrader Upgrader
 }
 
-func (s upgradeService) FinishUpgrade(ctx context.Context, req *overlaydv1.FinishUpgradeRequest) (*overlaydv1.FinishUpgradeResponse, error) {
+func (s upgradeService) FinishUpgrade(
+	ctx context.Context, req *overlaydv1.FinishUpgradeRequest,
+) (*overlaydv1.FinishUpgradeResponse, error) {
 	return call(ctx, s.clusterService, "FinishUpgrade", req, unchecked, s.upgrader.FinishUpgrade)
 }
 
 // call validates a request and makes one unary call to the Cluster.
-func call[Req, Res any](ctx context.Context, s clusterService, name string, req *Req, check func(*Req) error, do func(context.Context, *Req) (*Res, error)) (*Res, error) {
+func call[Req, Res any](
+	ctx context.Context,
+	s clusterService,
+	name string,
+	req *Req,
+	check func(*Req) error,
+	do func(context.Context, *Req) (*Res, error),
+) (*Res, error) {
 	if err := check(req); err != nil {
 		return nil, err
 	}
@@ -67,7 +76,8 @@ var errEnding = errors.New("overlayd is ending")
 // outward converts a Cluster error to an API error.
 func (s clusterService) outward(ctx context.Context, name string, err error) error {
 	if context.Cause(ctx) == errEnding {
-		return Errorf(Unavailable, "", "overlayd was stopped before this finished: %s; check whether it took effect before you try again", Message(err))
+		return Errorf(Unavailable, "",
+			"overlayd was stopped before this finished: %s; check whether it took effect before you try again", Message(err))
 	}
 	if ce, ok := errors.AsType[*connect.Error](err); ok {
 		// Copy the error, because one from a remote manager carries that connection's headers.
@@ -81,7 +91,8 @@ func (s clusterService) outward(ctx context.Context, name string, err error) err
 	case errors.Is(err, context.Canceled) && ctx.Err() != nil:
 		return connect.NewError(connect.CodeCanceled, err)
 	case errors.Is(err, context.DeadlineExceeded):
-		return Errorf(Unavailable, "", "no answer in time: %w; check whether it took effect before you try again, and see `overlayctl cluster status`", err)
+		return Errorf(Unavailable, "",
+			"no answer in time: %w; check whether it took effect before you try again, and see `overlayctl cluster status`", err)
 	}
 	s.log.Error("cannot answer a request to the cluster", "request", name, "error", err)
 	return connect.NewError(connect.CodeInternal, err)
@@ -139,11 +150,15 @@ func (s clusterService) RemoveNode(ctx context.Context, req *overlaydv1.RemoveNo
 	return call(ctx, s, "RemoveNode", req, checkRemoveNode, s.cluster.RemoveNode)
 }
 
-func (s clusterService) CreateNetwork(ctx context.Context, req *overlaydv1.CreateNetworkRequest) (*overlaydv1.CreateNetworkResponse, error) {
+func (s clusterService) CreateNetwork(
+	ctx context.Context, req *overlaydv1.CreateNetworkRequest,
+) (*overlaydv1.CreateNetworkResponse, error) {
 	return call(ctx, s, "CreateNetwork", req, checkCreateNetwork, s.cluster.CreateNetwork)
 }
 
-func (s clusterService) ListClusterNetworks(ctx context.Context, req *overlaydv1.ListClusterNetworksRequest) (*overlaydv1.ListClusterNetworksResponse, error) {
+func (s clusterService) ListClusterNetworks(
+	ctx context.Context, req *overlaydv1.ListClusterNetworksRequest,
+) (*overlaydv1.ListClusterNetworksResponse, error) {
 	return call(ctx, s, "ListClusterNetworks", req, unchecked, s.cluster.ListClusterNetworks)
 }
 
@@ -155,7 +170,9 @@ func errNoUpdates() error {
 	return Errorf(Refused, "", "this daemon does not support updating networks or endpoints")
 }
 
-func (s clusterService) UpdateNetwork(ctx context.Context, req *overlaydv1.UpdateNetworkRequest) (*overlaydv1.UpdateNetworkResponse, error) {
+func (s clusterService) UpdateNetwork(
+	ctx context.Context, req *overlaydv1.UpdateNetworkRequest,
+) (*overlaydv1.UpdateNetworkResponse, error) {
 	w, ok := s.cluster.(Ways)
 	if !ok {
 		return nil, errNoUpdates()
@@ -163,7 +180,9 @@ func (s clusterService) UpdateNetwork(ctx context.Context, req *overlaydv1.Updat
 	return call(ctx, s, "UpdateNetwork", req, checkUpdateNetwork, w.UpdateNetwork)
 }
 
-func (s clusterService) RemoveNetwork(ctx context.Context, req *overlaydv1.RemoveNetworkRequest) (*overlaydv1.RemoveNetworkResponse, error) {
+func (s clusterService) RemoveNetwork(
+	ctx context.Context, req *overlaydv1.RemoveNetworkRequest,
+) (*overlaydv1.RemoveNetworkResponse, error) {
 	return call(ctx, s, "RemoveNetwork", req, checkRemoveNetwork, s.cluster.RemoveNetwork)
 }
 
@@ -171,11 +190,15 @@ func (s clusterService) AddEndpoint(ctx context.Context, req *overlaydv1.AddEndp
 	return call(ctx, s, "AddEndpoint", req, checkAddEndpoint, s.cluster.AddEndpoint)
 }
 
-func (s clusterService) ListEndpoints(ctx context.Context, req *overlaydv1.ListEndpointsRequest) (*overlaydv1.ListEndpointsResponse, error) {
+func (s clusterService) ListEndpoints(
+	ctx context.Context, req *overlaydv1.ListEndpointsRequest,
+) (*overlaydv1.ListEndpointsResponse, error) {
 	return call(ctx, s, "ListEndpoints", req, checkListEndpoints, s.cluster.ListEndpoints)
 }
 
-func (s clusterService) UpdateEndpoint(ctx context.Context, req *overlaydv1.UpdateEndpointRequest) (*overlaydv1.UpdateEndpointResponse, error) {
+func (s clusterService) UpdateEndpoint(
+	ctx context.Context, req *overlaydv1.UpdateEndpointRequest,
+) (*overlaydv1.UpdateEndpointResponse, error) {
 	w, ok := s.cluster.(Ways)
 	if !ok {
 		return nil, errNoUpdates()
@@ -183,15 +206,21 @@ func (s clusterService) UpdateEndpoint(ctx context.Context, req *overlaydv1.Upda
 	return call(ctx, s, "UpdateEndpoint", req, checkUpdateEndpoint, w.UpdateEndpoint)
 }
 
-func (s clusterService) RemoveEndpoint(ctx context.Context, req *overlaydv1.RemoveEndpointRequest) (*overlaydv1.RemoveEndpointResponse, error) {
+func (s clusterService) RemoveEndpoint(
+	ctx context.Context, req *overlaydv1.RemoveEndpointRequest,
+) (*overlaydv1.RemoveEndpointResponse, error) {
 	return call(ctx, s, "RemoveEndpoint", req, checkRemoveEndpoint, s.cluster.RemoveEndpoint)
 }
 
-func (s clusterService) GetClusterStatus(ctx context.Context, req *overlaydv1.GetClusterStatusRequest) (*overlaydv1.GetClusterStatusResponse, error) {
+func (s clusterService) GetClusterStatus(
+	ctx context.Context, req *overlaydv1.GetClusterStatusRequest,
+) (*overlaydv1.GetClusterStatusResponse, error) {
 	return call(ctx, s, "GetClusterStatus", req, unchecked, s.cluster.GetClusterStatus)
 }
 
-func (s clusterService) Backup(ctx context.Context, _ *overlaydv1.BackupRequest, stream *connect.ServerStream[overlaydv1.BackupResponse]) error {
+func (s clusterService) Backup(
+	ctx context.Context, _ *overlaydv1.BackupRequest, stream *connect.ServerStream[overlaydv1.BackupResponse],
+) error {
 	w := &chunkWriter{ctx: ctx, stream: stream}
 	err := s.cluster.Backup(ctx, w)
 	if err == nil {
@@ -203,7 +232,9 @@ func (s clusterService) Backup(ctx context.Context, _ *overlaydv1.BackupRequest,
 	return nil
 }
 
-func (s clusterService) Restore(ctx context.Context, stream *connect.ClientStream[overlaydv1.RestoreRequest]) (*overlaydv1.RestoreResponse, error) {
+func (s clusterService) Restore(
+	ctx context.Context, stream *connect.ClientStream[overlaydv1.RestoreRequest],
+) (*overlaydv1.RestoreResponse, error) {
 	r := &chunkReader{stream: stream}
 	res, err := s.cluster.Restore(ctx, r)
 	if r.fault != nil {

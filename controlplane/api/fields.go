@@ -187,7 +187,8 @@ func checkAddress(field, s string) (netip.Addr, error) {
 // notUnicast lists the blocks that a subnet must not overlap (RFC 6890).
 var notUnicast = []netip.Prefix{
 	netip.MustParsePrefix("0.0.0.0/8"), netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("169.254.0.0/16"),
-	netip.MustParsePrefix("224.0.0.0/3"), netip.MustParsePrefix("::/8"), netip.MustParsePrefix("fe80::/10"), netip.MustParsePrefix("ff00::/8"),
+	netip.MustParsePrefix("224.0.0.0/3"),
+	netip.MustParsePrefix("::/8"), netip.MustParsePrefix("fe80::/10"), netip.MustParsePrefix("ff00::/8"),
 }
 
 // checkSubnets parses a list of prefixes and canonicalizes it in place.
@@ -314,7 +315,8 @@ func checkAllowed(field string, list []string) error {
 
 func checkFloodRate(n uint32) error {
 	if n > maxFloodRate {
-		return invalid("flood_rate", "%d is out of range; choose from 1 to %d frames a second, or 0 for each host's own setting", n, maxFloodRate)
+		return invalid("flood_rate",
+			"%d is out of range; choose from 1 to %d frames a second, or 0 for each host's own setting", n, maxFloodRate)
 	}
 	return nil
 }
@@ -334,7 +336,8 @@ func checkMTU(field string, n uint32, subnets []netip.Prefix) error {
 		return nil
 	}
 	if n < uint32(mtu.MinIPv4) || n > maxMTU {
-		return invalid(field, "%d is out of range; choose from %d to %d, or leave it out to have it derived from the underlay", n, mtu.MinIPv4, maxMTU)
+		return invalid(field,
+			"%d is out of range; choose from %d to %d, or leave it out to have it derived from the underlay", n, mtu.MinIPv4, maxMTU)
 	}
 	for _, p := range subnets {
 		if p.Addr().Is6() && n < uint32(mtu.MinIPv6) {
@@ -365,7 +368,8 @@ func checkMAC(field, s string) (string, error) {
 	case err != nil:
 		return "", invalid(field, "%s is not a MAC address; write six bytes as in 02:42:0a:2a:00:0a", show(s))
 	case m.IsZero() || m.IsMulticast():
-		return "", invalid(field, "%v is not the address of one interface; choose one whose first byte is even, such as 02:42:0a:2a:00:0a", m)
+		return "", invalid(field,
+			"%v is not the address of one interface; choose one whose first byte is even, such as 02:42:0a:2a:00:0a", m)
 	}
 	return m.String(), nil
 }
@@ -392,7 +396,9 @@ func checkInterface(field, s string) error {
 	case s == "":
 		return nil
 	case len(s) > maxInterface, !linkPattern.MatchString(s), s == ".", s == "..":
-		return invalid(field, "%s cannot be the name of an interface; use 1 to %d letters, digits, dots, hyphens and underscores, with no hyphen first", show(s), maxInterface)
+		return invalid(field,
+			"%s cannot be the name of an interface; use 1 to %d letters, digits, dots, hyphens and underscores, with no hyphen first",
+			show(s), maxInterface)
 	case s == "lo", s == "all", s == "default":
 		return invalid(field, "the kernel reserves %s; choose another name, such as eth0", show(s))
 	}

@@ -50,7 +50,9 @@ func (l *limiter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	slots := l.under
 	timeout := writeTimeout
 	switch r.URL.Path {
-	case overlaydv1connect.NodeServiceWatchDropsProcedure, overlaydv1connect.CaptureServiceCaptureProcedure, overlaydv1connect.BenchServiceOpenBenchProcedure:
+	case overlaydv1connect.NodeServiceWatchDropsProcedure,
+		overlaydv1connect.CaptureServiceCaptureProcedure,
+		overlaydv1connect.BenchServiceOpenBenchProcedure:
 		slots, timeout = l.streams, 0
 	case overlaydv1connect.ClusterServiceBackupProcedure, overlaydv1connect.ClusterServiceRestoreProcedure:
 		// Their duration depends on the size of the state.

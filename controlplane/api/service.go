@@ -122,7 +122,9 @@ func (s nodeService) ListDrops(ctx context.Context, req *overlaydv1.ListDropsReq
 	return res, nil
 }
 
-func (s nodeService) WatchDrops(ctx context.Context, req *overlaydv1.WatchDropsRequest, stream *connect.ServerStream[overlaydv1.WatchDropsResponse]) error {
+func (s nodeService) WatchDrops(
+	ctx context.Context, req *overlaydv1.WatchDropsRequest, stream *connect.ServerStream[overlaydv1.WatchDropsResponse],
+) error {
 	if err := s.checkNetwork(req.Network); err != nil {
 		return err
 	}
@@ -157,7 +159,13 @@ func (s nodeService) WatchDrops(ctx context.Context, req *overlaydv1.WatchDropsR
 
 // sendSamples sends the samples of one network, or all if network is "", in messages of bounded size. The first message
 // carries the missed count.
-func sendSamples(ctx context.Context, stream *connect.ServerStream[overlaydv1.WatchDropsResponse], network string, samples []*overlaydv1.DropSample, missed uint64) error {
+func sendSamples(
+	ctx context.Context,
+	stream *connect.ServerStream[overlaydv1.WatchDropsResponse],
+	network string,
+	samples []*overlaydv1.DropSample,
+	missed uint64,
+) error {
 	res := &overlaydv1.WatchDropsResponse{Missed: missed}
 	for _, sample := range samples {
 		if network != "" && sample.Network != network {

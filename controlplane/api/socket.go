@@ -70,7 +70,14 @@ func ListenStored(path string, store *fdstore.Store) (s *Socket, err error) {
 			if err != nil {
 				return nil, fmt.Errorf("take over the API socket %s: %w", path, err)
 			}
-			return &Socket{path: path, ln: ln.(*net.UnixListener), file: file, store: store, slot: slot(file), drainLimit: drainTimeout}, nil
+			return &Socket{
+				path:       path,
+				ln:         ln.(*net.UnixListener),
+				file:       file,
+				store:      store,
+				slot:       slot(file),
+				drainLimit: drainTimeout,
+			}, nil
 		}
 	}
 	store.Prune("api")

@@ -120,7 +120,8 @@ func readBackupHeader(r *bufio.Reader, sum io.Writer) (m raft.SnapshotMeta, err 
 		return m, errors.New("it is not an overlayd backup")
 	}
 	if version != backupVersion {
-		return m, fmt.Errorf("it has format %d and this version of overlayd reads %d: use the version that wrote it, or a newer one", version, backupVersion)
+		return m, fmt.Errorf("it has format %d and this version of overlayd reads %d: use the version that wrote it, or a newer one",
+			version, backupVersion)
 	}
 	second, err := readHeaderLine(r, sum)
 	if err != nil {
@@ -205,7 +206,11 @@ func (r *Raft) amend(f *os.File, size int64) (int64, error) {
 		return 0, err
 	}
 	var other io.WriterTo
-	if err := guardFSM("check the state", func() (err error) { other, err = r.cfg.Amend(bufio.NewReader(f)); return err }); err != nil || other == nil {
+	amend := func() (err error) {
+		other, err = r.cfg.Amend(bufio.NewReader(f))
+		return err
+	}
+	if err := guardFSM("check the state", amend); err != nil || other == nil {
 		return size, err
 	}
 	if err := f.Truncate(0); err != nil {

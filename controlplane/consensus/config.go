@@ -156,7 +156,8 @@ func (c *Config) complete() error {
 		}
 	}
 	if c.Timing.Lease > c.Timing.Heartbeat {
-		return fmt.Errorf("Timing.Lease is %v: it must not be longer than Timing.Heartbeat, which is %v", c.Timing.Lease, c.Timing.Heartbeat)
+		return fmt.Errorf("Timing.Lease is %v: it must not be longer than Timing.Heartbeat, which is %v",
+			c.Timing.Lease, c.Timing.Heartbeat)
 	}
 	return os.MkdirAll(c.Dir, 0o700)
 }

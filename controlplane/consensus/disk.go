@@ -94,7 +94,8 @@ func (s *session) watchDisk(ctx context.Context) {
 		}
 		if s.trans.muted.Swap(hangs) != hangs {
 			if hangs {
-				log.Error("disk write stalled; this manager pauses so that the others can continue", "file", s.store.path, "after", s.r.cfg.Disk.Window)
+				log.Error("disk write stalled; this manager pauses so that the others can continue",
+					"file", s.store.path, "after", s.r.cfg.Disk.Window)
 			} else {
 				log.Info("the disk works again", "file", s.store.path)
 			}
@@ -102,7 +103,8 @@ func (s *session) watchDisk(ctx context.Context) {
 		if !slow || hangs || !s.isLeader() || !s.hasOtherVoters() {
 			continue
 		}
-		log.Warn("disk writes are too slow for a leader; handing leadership over", "file", s.store.path, "limit", s.r.cfg.Disk.Limit, "for", s.r.cfg.Disk.Window)
+		log.Warn("disk writes are too slow for a leader; handing leadership over",
+			"file", s.store.path, "limit", s.r.cfg.Disk.Limit, "for", s.r.cfg.Disk.Window)
 		bounded, cancel := context.WithTimeout(ctx, 2*s.r.cfg.Timing.Election)
 		if err := s.transfer(bounded); err != nil {
 			log.Warn("cannot hand leadership over", "error", err)

@@ -14,7 +14,8 @@ var (
 	// ErrStopped is returned by calls after Stop.
 	ErrStopped = errors.New("Raft was stopped on this node")
 	// ErrHasState is returned by Bootstrap on a node that already has Raft state.
-	ErrHasState = errors.New("this node has a Raft log already: it can only be made the first manager of a new cluster with an empty directory")
+	ErrHasState = errors.New("this node has a Raft log already: " +
+		"it can only be made the first manager of a new cluster with an empty directory")
 	// ErrLocked means that another process is using the directory.
 	ErrLocked = errors.New("another overlayd holds this directory, see `lslocks`: stop it, or choose another --data-dir")
 )
@@ -27,7 +28,8 @@ type NotLeaderError struct {
 
 func (e *NotLeaderError) Error() string {
 	if e.LeaderID == "" {
-		return "this manager is not the leader and knows none: try again in a few seconds; if that does not help, most managers are down or unreachable"
+		return "this manager is not the leader and knows none: try again in a few seconds; " +
+			"if that does not help, most managers are down or unreachable"
 	}
 	return fmt.Sprintf("this manager is not the leader: ask %s at %s", e.LeaderID, e.LeaderAddress)
 }

@@ -23,7 +23,8 @@ type OvertakenError struct {
 }
 
 func (e *OvertakenError) Error() string {
-	return fmt.Sprintf("this manager discards entries %d to %d of its log, because the other managers committed different ones", e.From, e.To)
+	return fmt.Sprintf("this manager discards entries %d to %d of its log, because the other managers committed different ones",
+		e.From, e.To)
 }
 
 // overtaken is called before the log is truncated. If a truncated entry was applied, it halts the FSM, removes the

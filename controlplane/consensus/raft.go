@@ -311,7 +311,8 @@ func (r *Raft) Bootstrap() error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	err = s.await(ctx, func() error {
-		return s.raft.BootstrapCluster(raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(r.cfg.ID), Address: raft.ServerAddress(r.cfg.Address)}}}).Error()
+		self := raft.Server{ID: raft.ServerID(r.cfg.ID), Address: raft.ServerAddress(r.cfg.Address)}
+		return s.raft.BootstrapCluster(raft.Configuration{Servers: []raft.Server{self}}).Error()
 	})
 	if errors.Is(err, raft.ErrCantBootstrap) {
 		return ErrHasState

@@ -227,7 +227,8 @@ func recoverInto(path string, self Server, fsm FSM, conf *raft.Config, sn *snaps
 	_, trans := raft.NewInmemTransport(raft.ServerAddress(self.Address)) // used only to encode addresses
 	m := &machine{fsm: fsm}
 	defer trans.Close()
-	err = raft.RecoverCluster(conf, m, st, st, sn, trans, raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(self.ID), Address: raft.ServerAddress(self.Address)}}})
+	only := raft.Server{ID: raft.ServerID(self.ID), Address: raft.ServerAddress(self.Address)}
+	err = raft.RecoverCluster(conf, m, st, st, sn, trans, raft.Configuration{Servers: []raft.Server{only}})
 	return errors.Join(err, m.refusal(), st.close())
 }
 

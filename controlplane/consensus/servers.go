@@ -56,7 +56,9 @@ func (r *Raft) useAsLeader() (*session, error) {
 }
 
 // change applies a configuration change on the leader.
-func (r *Raft) change(ctx context.Context, what, id string, f func(s *session, id raft.ServerID, wait time.Duration) raft.IndexFuture) error {
+func (r *Raft) change(
+	ctx context.Context, what, id string, f func(s *session, id raft.ServerID, wait time.Duration) raft.IndexFuture,
+) error {
 	s, err := r.useAsLeader()
 	if err != nil {
 		return err
@@ -128,7 +130,8 @@ func (r *Raft) CanLose(id string) error {
 	case left == 0:
 		return fmt.Errorf("%s is the only manager with a vote: promote another node, and wait until it votes", id)
 	case answer < need:
-		return fmt.Errorf("without %s, %d managers with a vote are left and %d of them have to work, but only %d do (no answer from %v): repair or remove those first", id, left, need, answer, silent)
+		return fmt.Errorf("without %s, %d managers with a vote are left and %d of them have to work, "+
+			"but only %d do (no answer from %v): repair or remove those first", id, left, need, answer, silent)
 	}
 	return nil
 }

@@ -96,7 +96,12 @@ func (r *Raft) openStore() (*store, *snapshots, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	st := &store{path: path, broke: make(chan struct{}), watch: &diskWatch{limit: r.cfg.Disk.Limit, window: r.cfg.Disk.Window, began: loop.NewSignal()}, covered: sn.newest.Load}
+	st := &store{
+		path:    path,
+		broke:   make(chan struct{}),
+		watch:   &diskWatch{limit: r.cfg.Disk.Limit, window: r.cfg.Disk.Window, began: loop.NewSignal()},
+		covered: sn.newest.Load,
+	}
 	for _, readOnly := range []bool{true, false} {
 		if readOnly && empty {
 			continue
@@ -135,7 +140,8 @@ func (r *Raft) openSession() (_ *session, err error) {
 		return nil, err
 	}
 	st.onFail, st.onCut = s.fail, s.overtaken
-	s.trans = newTransport(newSessionStream(r.cfg.Stream, r.cfg.Address, r.cfg.Timing.rpcTimeout()), r.cfg.Timing.rpcTimeout(), r.cfg.ResolveAddress, r.raftConf.Logger)
+	stream := newSessionStream(r.cfg.Stream, r.cfg.Address, r.cfg.Timing.rpcTimeout())
+	s.trans = newTransport(stream, r.cfg.Timing.rpcTimeout(), r.cfg.ResolveAddress, r.raftConf.Logger)
 	r.machine.begin()
 	s.raft, err = s.start()
 	if err != nil {
@@ -196,7 +202,8 @@ func (s *session) start() (out *raft.Raft, err error) {
 // refusal returns an error if the FSM rejected a snapshot during startup.
 func (s *session) refusal() error {
 	if refused := s.r.machine.refusal(); refused != nil {
-		return fatal{fmt.Errorf("%s: %w; if a newer overlayd wrote it, install that version again", filepath.Join(s.r.cfg.Dir, snapshotDir), refused)}
+		return fatal{fmt.Errorf("%s: %w; if a newer overlayd wrote it, install that version again",
+			filepath.Join(s.r.cfg.Dir, snapshotDir), refused)}
 	}
 	return nil
 }
@@ -217,7 +224,8 @@ func (r *Raft) checkPosition(st *store, sn *snapshots) error {
 	}
 	var l raft.Log
 	if err := st.entry(index, &l); err != nil || l.Term != term {
-		return fatal{fmt.Errorf("%s was changed by another process while this one could not use it: restart overlayd on this node", r.cfg.Dir)}
+		return fatal{fmt.Errorf("%s was changed by another process while this one could not use it: restart overlayd on this node",
+			r.cfg.Dir)}
 	}
 	return nil
 }

@@ -95,7 +95,9 @@ func (t *transport) RequestVote(id raft.ServerID, to raft.ServerAddress, q *raft
 }
 
 // RequestPreVote implements raft.WithPreVote.
-func (t *transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, q *raft.RequestPreVoteRequest, a *raft.RequestPreVoteResponse) error {
+func (t *transport) RequestPreVote(
+	id raft.ServerID, to raft.ServerAddress, q *raft.RequestPreVoteRequest, a *raft.RequestPreVoteResponse,
+) error {
 	return t.NetworkTransport.RequestPreVote(id, t.at(id, to), q, a)
 }
 
@@ -105,7 +107,9 @@ func (t *transport) TimeoutNow(id raft.ServerID, to raft.ServerAddress, q *raft.
 }
 
 // AppendEntries implements raft.Transport.
-func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, a *raft.AppendEntriesResponse) error {
+func (t *transport) AppendEntries(
+	id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, a *raft.AppendEntriesResponse,
+) error {
 	beat := q.PrevLogEntry == 0 && len(q.Entries) == 0
 	err := t.send(id, to, q, a)
 	switch {
@@ -123,7 +127,8 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *ra
 				p.match, p.committed, p.missed = max(p.match, match), max(p.committed, min(match, q.LeaderCommitIndex)), false
 			default:
 				if a.LastLog < p.match {
-					t.log.Error("a manager lost log entries that it had confirmed, probably because its disk was rolled back; sending them again. Do not roll back a manager's disk: remove the manager, and let it join again", "id", id, "confirmed", p.match, "has", a.LastLog)
+					t.log.Error("a manager lost log entries that it had confirmed, probably because its disk was rolled back; sending them again. Do not roll back a manager's disk: remove the manager, and let it join again",
+						"id", id, "confirmed", p.match, "has", a.LastLog)
 				}
 				p.match, p.missed = 0, true
 			}
@@ -154,7 +159,9 @@ func (t *transport) send(id raft.ServerID, to raft.ServerAddress, q *raft.Append
 }
 
 // InstallSnapshot implements raft.Transport.
-func (t *transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, q *raft.InstallSnapshotRequest, a *raft.InstallSnapshotResponse, data io.Reader) error {
+func (t *transport) InstallSnapshot(
+	id raft.ServerID, to raft.ServerAddress, q *raft.InstallSnapshotRequest, a *raft.InstallSnapshotResponse, data io.Reader,
+) error {
 	if t.muted.Load() || t.cut.Load() {
 		return errMuted
 	}

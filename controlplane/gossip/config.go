@@ -155,7 +155,8 @@ func (c *Config) checkBind() error {
 		}
 	}
 	if four > 1 || six > 1 {
-		return fmt.Errorf("%d IPv4 and %d IPv6 addresses to listen on, at most one of each is possible: the source address would be ambiguous", four, six)
+		return fmt.Errorf("%d IPv4 and %d IPv6 addresses to listen on, at most one of each is possible: "+
+			"the source address would be ambiguous", four, six)
 	}
 	return nil
 }

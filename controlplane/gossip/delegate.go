@@ -90,7 +90,9 @@ func (d delegate) NotifyAlive(n *memberlist.Node) error {
 	if a := addressOf(n); !a.IsValid() || a.Port() == 0 || a.Addr().IsUnspecified() || a.Addr().IsMulticast() {
 		return fmt.Errorf("%v is not a valid node address", a)
 	}
-	if n.PMin > protocolVersion || n.PMax < protocolVersion || n.PCur < memberlist.ProtocolVersionMin || n.PCur > memberlist.ProtocolVersionMax {
+	understandsUs := n.PMin <= protocolVersion && protocolVersion <= n.PMax
+	understood := memberlist.ProtocolVersionMin <= n.PCur && n.PCur <= memberlist.ProtocolVersionMax
+	if !understandsUs || !understood {
 		return fmt.Errorf("protocol %d (%d to %d), this node uses %d", n.PCur, n.PMin, n.PMax, protocolVersion)
 	}
 	if n.DMin > delegateVersion || n.DMax < delegateVersion || n.DCur < delegateVersion {

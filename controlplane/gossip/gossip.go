@@ -309,7 +309,8 @@ func (g *Gossip) joinOne(a netip.AddrPort) error {
 		if one := errors.Unwrap(err); one != nil {
 			err = one // unwrap the single-element error list
 		}
-		return fmt.Errorf("joining %v: %w; check that it runs, that this host may reach its gossip port by TCP and UDP, and that both have the same gossip keys", a, err)
+		return fmt.Errorf("joining %v: %w; check that it runs, that this host may reach its gossip port by TCP and UDP, "+
+			"and that both have the same gossip keys", a, err)
 	}
 	return nil
 }

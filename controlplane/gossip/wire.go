@@ -59,7 +59,8 @@ const maxNodes = 16 << 10
 // packetPart reports whether a part's type is allowed in a packet. memberlist does not nest compounds and compression
 // is off, so only a malicious member would send other types. One compressed packet could expand to 40 MB.
 func packetPart(part []byte) bool {
-	return len(part) > 0 && slices.Contains([]byte{partPing, partIndirectPing, partAck, partSuspect, partAlive, partDead, partUser, partNack}, part[0])
+	kinds := []byte{partPing, partIndirectPing, partAck, partSuspect, partAlive, partDead, partUser, partNack}
+	return len(part) > 0 && slices.Contains(kinds, part[0])
 }
 
 // streamStart reports whether b is a valid start of a stream. memberlist sends the checked header in a single write.

@@ -51,7 +51,8 @@ func Load(dir string) (*Credentials, error) {
 	}
 	c, err := parse(data)
 	if err != nil {
-		return nil, fmt.Errorf("load the credentials of the node from %s: %w; restore the file from a backup, or remove the node from the cluster and let it join again", path, err)
+		return nil, fmt.Errorf("load the credentials of the node from %s: %w; "+
+			"restore the file from a backup, or remove the node from the cluster and let it join again", path, err)
 	}
 	return c, nil
 }
@@ -143,7 +144,8 @@ func readPrivate(dir, path string) ([]byte, error) {
 	case !st.Mode().IsRegular():
 		return nil, errors.New("it is not a regular file")
 	case st.Mode().Perm()&^fileMode != 0:
-		return nil, fmt.Errorf("its mode is %04o, so that others can read or write the key: rotate the tokens and let the node join again if they may have, then run `chmod %04o %s`",
+		return nil, fmt.Errorf("its mode is %04o, so that others can read or write the key: "+
+			"rotate the tokens and let the node join again if they may have, then run `chmod %04o %s`",
 			st.Mode().Perm(), fileMode, printable.Shell(path))
 	}
 	data, err := io.ReadAll(io.LimitReader(f, maxFile+1))
@@ -165,7 +167,8 @@ func checkDirectory(dir string) error {
 	case !st.IsDir():
 		return fmt.Errorf("%s is not a directory", dir)
 	case st.Mode().Perm()&^directoryMode != 0:
-		return fmt.Errorf("the mode of the directory %s is %04o, so that others can look into it: run `chmod %04o %s`", dir, st.Mode().Perm(), directoryMode, printable.Shell(dir))
+		return fmt.Errorf("the mode of the directory %s is %04o, so that others can look into it: run `chmod %04o %s`",
+			dir, st.Mode().Perm(), directoryMode, printable.Shell(dir))
 	}
 	return nil
 }

@@ -81,7 +81,8 @@ func (i Identity) check() error {
 // parsers can disagree.
 func identityOf(c *x509.Certificate) (Identity, error) {
 	if n := len(c.URIs); n != 1 {
-		return Identity{}, fmt.Errorf("the certificate has %d URIs and must have 1, %s://CLUSTER/ROLE/NODE: it was not issued to a node", n, scheme)
+		return Identity{}, fmt.Errorf("the certificate has %d URIs and must have 1, %s://CLUSTER/ROLE/NODE: it was not issued to a node",
+			n, scheme)
 	}
 	return parseURI(c.URIs[0])
 }
@@ -90,7 +91,8 @@ func parseURI(u *url.URL) (Identity, error) {
 	role, node, _ := strings.Cut(strings.TrimPrefix(u.Path, "/"), "/")
 	i := Identity{ClusterID: u.Host, NodeID: node, Role: roleNamed(role)}
 	if err := i.check(); err != nil || u.String() != i.uri() {
-		return Identity{}, fmt.Errorf("the URI of the certificate is %.100q and should be %s://CLUSTER/ROLE/NODE: it was not issued to a node", u.String(), scheme)
+		return Identity{}, fmt.Errorf("the URI of the certificate is %.100q and should be %s://CLUSTER/ROLE/NODE: "+
+			"it was not issued to a node", u.String(), scheme)
 	}
 	return i, nil
 }

@@ -27,7 +27,8 @@ func (c *Credentials) Sign(data []byte) ([]byte, error) {
 // that the signer is authorized.
 func VerifySignature(publicKeyPKIX, data, sig []byte) error {
 	if len(publicKeyPKIX) > maxDER || len(sig) > maxDER {
-		return fmt.Errorf("verify a signature: the key has %d bytes and the signature %d, at most %d are read", len(publicKeyPKIX), len(sig), maxDER)
+		return fmt.Errorf("verify a signature: the key has %d bytes and the signature %d, at most %d are read",
+			len(publicKeyPKIX), len(sig), maxDER)
 	}
 	pub, err := x509.ParsePKIXPublicKey(publicKeyPKIX)
 	if err != nil {

@@ -107,7 +107,8 @@ func (c *Credentials) classifyAuthority(shown []*x509.Certificate, err error) er
 func (c *Credentials) Readmitted(certDER, caDER []byte) (*Credentials, error) {
 	n, err := NewCredentials(c.key, certDER, caDER)
 	if err == nil && n.id.ClusterID != c.id.ClusterID {
-		err = fmt.Errorf("it is for cluster %s, and this node is in cluster %s: run `overlayctl leave --force` first", n.id.ClusterID, c.id.ClusterID)
+		err = fmt.Errorf("it is for cluster %s, and this node is in cluster %s: run `overlayctl leave --force` first",
+			n.id.ClusterID, c.id.ClusterID)
 	}
 	if err == nil && n.id.NodeID != c.id.NodeID {
 		err = fmt.Errorf("it is for node %s, and this is node %s", n.id.NodeID, c.id.NodeID)

@@ -75,7 +75,8 @@ func isHex(s string, n int) bool {
 // VerifyCA checks that a CA certificate matches the token's digest.
 func (t Token) VerifyCA(certDER []byte) error {
 	if subtle.ConstantTimeCompare([]byte(digestOf(certDER)), []byte(t.Digest)) != 1 {
-		return errors.New("verify the cluster: its authority is not the one that the token names: this is another cluster, or a man in the middle; compare the address with the token")
+		return errors.New("verify the cluster: its authority is not the one that the token names: " +
+			"this is another cluster, or a man in the middle; compare the address with the token")
 	}
 	if _, _, err := parseAuthorityCertificate(certDER); err != nil {
 		return fmt.Errorf("verify the cluster: %w", err)

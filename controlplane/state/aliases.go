@@ -40,7 +40,8 @@ func parseAliases(field string, list []string) (aliases, *refusal) {
 // IsAlias reports whether s can be an alias or the name of a service: a domain name in lower case. Dots need version 4.
 func IsAlias(s string) bool {
 	const maxDomain = 253 // RFC 1035, section 2.3.4
-	return len(s) <= maxDomain && !slices.ContainsFunc(strings.Split(s, "."), func(label string) bool { return !isLabel(label, nameBytes+"_") })
+	malformed := func(label string) bool { return !isLabel(label, nameBytes+"_") }
+	return len(s) <= maxDomain && !slices.ContainsFunc(strings.Split(s, "."), malformed)
 }
 
 func noAlias(field, s string) *refusal {

@@ -100,7 +100,8 @@ func checkTime(field string, t *timestamppb.Timestamp) (*timestamppb.Timestamp, 
 		return nil, invalid(field, "it is missing: give the time")
 	}
 	if t.CheckValid() != nil {
-		return nil, invalid(field, "%d s and %d ns is not a time between the years 1 and 9999: check the clock of the node that sent it", t.Seconds, t.Nanos)
+		return nil, invalid(field,
+			"%d s and %d ns is not a time between the years 1 and 9999: check the clock of the node that sent it", t.Seconds, t.Nanos)
 	}
 	return &timestamppb.Timestamp{Seconds: t.Seconds, Nanos: t.Nanos}, nil
 }

@@ -98,7 +98,8 @@ func (n *network) digest() uint64 {
 	m := n.msg
 	return make(form, 0, 256).text("network").number(n.id).text(m.Name).number(uint64(m.Vni)).texts(m.Subnets).texts(m.Gateways).
 		number(uint64(m.Mtu)).number(uint64(m.Mss)).number(m.Index).time(m.Created).
-		later("way out", yes(m.WayOut)).later("metadata", yes(m.Metadata)).later("flood rate", some(m.FloodRate)).later("encrypted", yes(m.Encrypted)).
+		later("way out", yes(m.WayOut)).later("metadata", yes(m.Metadata)).
+		later("flood rate", some(m.FloodRate)).later("encrypted", yes(m.Encrypted)).
 		later("service addresses", yes(m.ServiceAddresses)).later("ingress", yes(m.Ingress)).docker(m.Docker).sum()
 }
 
@@ -110,7 +111,8 @@ func (e *endpoint) digest() uint64 {
 		f = f.number(uint64(e.leaseSeconds)).number(uint64(e.leaseNanos))
 	}
 	return f.later("aliases", e.aliases.list()...).later("host", yes(e.host)).later("spare", yes(e.spare)).
-		later("allowed", e.rights.granted().list()...).later("macs", e.rights.granted().macs).later("router", yes(e.rights.granted().router)).workload(e.workload).sum()
+		later("allowed", e.rights.granted().list()...).later("macs", e.rights.granted().macs).
+		later("router", yes(e.rights.granted().router)).workload(e.workload).sum()
 }
 
 // yes encodes a boolean for form.later; false is empty.

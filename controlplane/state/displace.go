@@ -53,7 +53,9 @@ func (s *Store) MoveService(cmd *statev1.Command) *statev1.Command {
 			return &statev1.Command{Kind: &statev1.Command_RemoveEndpoint{RemoveEndpoint: &statev1.RemoveEndpoint{Id: m.Id}}}
 		}
 	}
-	return &statev1.Command{Kind: &statev1.Command_SetService{SetService: &statev1.SetService{Network: m.Network, Service: m.Service, Ips: m.Ips}}}
+	return &statev1.Command{Kind: &statev1.Command_SetService{
+		SetService: &statev1.SetService{Network: m.Network, Service: m.Service, Ips: m.Ips},
+	}}
 }
 
 // within returns a test for membership in a list of addresses and prefixes.

@@ -24,7 +24,12 @@ func parseDocker(m *statev1.DockerNetwork) (*statev1.DockerNetwork, *refusal) {
 		return nil, invalid("labels", "the labels and options have %d bytes: give at most %d", size, maxDockerSize)
 	}
 	return &statev1.DockerNetwork{
-		Id: m.Id, Name: m.Name, Swarm: m.Swarm, Labels: slices.Clone(m.Labels), Options: slices.Clone(m.Options), Gateways: slices.Clone(m.Gateways),
+		Id:       m.Id,
+		Name:     m.Name,
+		Swarm:    m.Swarm,
+		Labels:   slices.Clone(m.Labels),
+		Options:  slices.Clone(m.Options),
+		Gateways: slices.Clone(m.Gateways),
 	}, cmp.Or(checkDockerName("id", m.Id), checkDockerName("name", m.Name), checkDockerName("swarm", m.Swarm))
 }
 
@@ -36,7 +41,9 @@ func (f form) docker(m *statev1.DockerNetwork) form {
 }
 
 func assignedBySwarm(n *network) *refusal {
-	return refuse(statev1.Error_KIND_REFUSED, "ips", "a Docker Swarm assigns the addresses of network %s: attach the container with `docker run --network %s`", n.msg.Name, n.msg.Docker.Name)
+	return refuse(statev1.Error_KIND_REFUSED, "ips",
+		"a Docker Swarm assigns the addresses of network %s: attach the container with `docker run --network %s`",
+		n.msg.Name, n.msg.Docker.Name)
 }
 
 func checkIngress(m *statev1.Network, subnets []subnet) *refusal {
@@ -45,7 +52,8 @@ func checkIngress(m *statev1.Network, subnets []subnet) *refusal {
 	}
 	oneIPv4Subnet := len(subnets) == 1 && subnets[0].prefix.Addr().Is4()
 	if !m.WayOut || m.ServiceAddresses || !oneIPv4Subnet || subnets[0].gateway.IsValid() {
-		return invalid("ingress", "an ingress network has one IPv4 subnet: leave out other subnets, --gateway, --internal and --service-addresses")
+		return invalid("ingress",
+			"an ingress network has one IPv4 subnet: leave out other subnets, --gateway, --internal and --service-addresses")
 	}
 	return nil
 }

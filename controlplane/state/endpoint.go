@@ -131,7 +131,12 @@ func parseEndpoint(m *statev1.Endpoint) (*endpoint, *refusal) {
 	if bad != nil && m.Service == nil {
 		return nil, bad
 	}
-	bad = cmp.Or(e.parseNames(m.Name, m.Aliases), e.parseRights(m.AllowAddresses, m.AllowMacs, m.Router), e.parseIPs(m.Ips), e.parseMAC(m.Mac))
+	bad = cmp.Or(
+		e.parseNames(m.Name, m.Aliases),
+		e.parseRights(m.AllowAddresses, m.AllowMacs, m.Router),
+		e.parseIPs(m.Ips),
+		e.parseMAC(m.Mac),
+	)
 	if bad != nil {
 		return nil, bad
 	}
@@ -199,7 +204,8 @@ func (e *endpoint) parseMAC(b []byte) *refusal {
 	}
 	e.mac = addr.MAC(b)
 	if e.mac.IsZero() || e.mac.IsMulticast() {
-		return invalid("mac", "%v is not the address of one interface: choose one whose first byte is even, such as 02:42:0a:2a:00:0a", e.mac)
+		return invalid("mac",
+			"%v is not the address of one interface: choose one whose first byte is even, such as 02:42:0a:2a:00:0a", e.mac)
 	}
 	return nil
 }
@@ -210,7 +216,8 @@ func (e *endpoint) checkAssignable(n *network, list []netip.Addr) *refusal {
 	for i, a := range list {
 		at := slices.IndexFunc(n.subnets, func(s subnet) bool { return s.prefix.Contains(a) })
 		if at < 0 {
-			return invalid(element("ips", i), "%v is in no subnet of network %s, which has %v: choose an address in these subnets", a, n.msg.Name, n.msg.Subnets)
+			return invalid(element("ips", i),
+				"%v is in no subnet of network %s, which has %v: choose an address in these subnets", a, n.msg.Name, n.msg.Subnets)
 		}
 		if why := n.subnets[at].reserved(a); why != "" {
 			return invalid(element("ips", i), "%v is %s %v, which no endpoint can have: choose another one", a, why, n.subnets[at].prefix)
@@ -224,31 +231,39 @@ func (e *endpoint) checkAssignable(n *network, list []netip.Addr) *refusal {
 func (c *content) endpointConflict(e *endpoint, ips []netip.Addr) *refusal {
 	if e.name != "" {
 		if other := c.byName.find(e); other != nil && other.id != e.id {
-			return refuse(statev1.Error_KIND_EXISTS, "name", "%s is the name of endpoint %s on this network: choose another one, or remove that endpoint", e.name, formatID(other.id))
+			return refuse(statev1.Error_KIND_EXISTS, "name",
+				"%s is the name of endpoint %s on this network: choose another one, or remove that endpoint", e.name, formatID(other.id))
 		}
 	}
 	for i, a := range ips {
 		switch other := c.withIP(e.network, a); {
 		case other == nil || other.id == e.id:
 		case other.isService():
-			return refuse(statev1.Error_KIND_EXISTS, element("ips", i), "%v is the address of %s: choose another one, or none to have one allocated", a, other.name)
+			return refuse(statev1.Error_KIND_EXISTS, element("ips", i),
+				"%v is the address of %s: choose another one, or none to have one allocated", a, other.name)
 		case other.spare:
 			return refuse(statev1.Error_KIND_EXISTS, element("ips", i), "%v is a spare address of node %s, reserved for its "+
 				"next container: try again, or choose another one", a, c.node(other.node).msg.Name)
 		default:
-			return refuse(statev1.Error_KIND_EXISTS, element("ips", i), "%v belongs to endpoint %s on node %s: choose another one, or none to have one allocated", a, other.label(), c.node(other.node).msg.Name)
+			return refuse(statev1.Error_KIND_EXISTS, element("ips", i),
+				"%v belongs to endpoint %s on node %s: choose another one, or none to have one allocated",
+				a, other.label(), c.node(other.node).msg.Name)
 		}
 	}
 	for i, a := range ips {
 		if other, p := c.segments[e.network].allowedTo(e, a); other != nil {
-			return refuse(statev1.Error_KIND_EXISTS, element("ips", i), "endpoint %s is allowed to use %v, which may move to it at any time (%v): choose another one, or none to have one allocated", other.label(), a, p)
+			return refuse(statev1.Error_KIND_EXISTS, element("ips", i),
+				"endpoint %s is allowed to use %v, which may move to it at any time (%v): "+
+					"choose another one, or none to have one allocated",
+				other.label(), a, p)
 		}
 	}
 	if bad := cmp.Or(c.allowedConflict(e), c.takenMAC(e)); bad != nil {
 		return bad
 	}
 	if other := c.byMAC.find(e); other != nil && other.id != e.id {
-		return refuse(statev1.Error_KIND_EXISTS, "mac", "%v belongs to endpoint %s on this network: choose another one, or none to have one made", e.mac, other.label())
+		return refuse(statev1.Error_KIND_EXISTS, "mac",
+			"%v belongs to endpoint %s on this network: choose another one, or none to have one made", e.mac, other.label())
 	}
 	return nil
 }

@@ -106,7 +106,9 @@ func (c *command) allocateIPs(e *endpoint, n *network) *refusal {
 		}
 		a, ok := p.find(c.content, e.network, p.next, func(attempt int) uint64 { return c.derive("address", attempt) })
 		if !ok {
-			return refuse(statev1.Error_KIND_EXHAUSTED, "ips", "no address of %v of network %s is free: remove endpoints that are not needed, or make a network with a larger subnet", p.subnet.prefix, n.msg.Name)
+			return refuse(statev1.Error_KIND_EXHAUSTED, "ips",
+				"no address of %v of network %s is free: remove endpoints that are not needed, or make a network with a larger subnet",
+				p.subnet.prefix, n.msg.Name)
 		}
 		e.setIP(a)
 		found[p] = a
@@ -120,11 +122,13 @@ func (c *command) allocateIPs(e *endpoint, n *network) *refusal {
 // checkGatewayInterface rejects a node's second gateway interface on a network, and any on an internal network.
 func (c *command) checkGatewayInterface(e *endpoint, n *network) *refusal {
 	if !n.msg.WayOut {
-		return refuse(statev1.Error_KIND_REFUSED, "host", "network %s is internal: enable egress with `overlayctl network update %s --internal=false`", n.msg.Name, n.msg.Name)
+		return refuse(statev1.Error_KIND_REFUSED, "host",
+			"network %s is internal: enable egress with `overlayctl network update %s --internal=false`", n.msg.Name, n.msg.Name)
 	}
 	for o := range c.onNode(e.node) {
 		if o.host && o.network == e.network {
-			return refuse(statev1.Error_KIND_EXISTS, "host", "the node has a gateway interface on network %s already, endpoint %s", n.msg.Name, o.label())
+			return refuse(statev1.Error_KIND_EXISTS, "host",
+				"the node has a gateway interface on network %s already, endpoint %s", n.msg.Name, o.label())
 		}
 	}
 	return nil
@@ -264,7 +268,8 @@ func (c *command) confirmEndpoint(k *statev1.ConfirmEndpoint) *refusal {
 		return bad
 	}
 	if node != old.node {
-		return refuse(statev1.Error_KIND_CONFLICT, "node", "endpoint %s is on node %s, not on %s: it was moved; detach it here", old.label(), formatID(old.node), k.Node)
+		return refuse(statev1.Error_KIND_CONFLICT, "node",
+			"endpoint %s is on node %s, not on %s: it was moved; detach it here", old.label(), formatID(old.node), k.Node)
 	}
 	e := *old
 	e.setLease(nil)
@@ -278,7 +283,9 @@ func (c *command) moveEndpoint(k *statev1.MoveEndpoint) *refusal {
 		return bad
 	}
 	if k.Generation != 0 && k.Generation != old.generation {
-		return refuse(statev1.Error_KIND_CONFLICT, "generation", "endpoint %s has generation %d, not %d: it was moved meanwhile; check where it is now", old.label(), old.generation, k.Generation)
+		return refuse(statev1.Error_KIND_CONFLICT, "generation",
+			"endpoint %s has generation %d, not %d: it was moved meanwhile; check where it is now",
+			old.label(), old.generation, k.Generation)
 	}
 	e := *old
 	if idOrZero(k.Node) != old.node {
@@ -349,7 +356,8 @@ func (c *command) knownEndpoint(field, id string) (*endpoint, *refusal) {
 	if e := c.endpoint(n); e != nil && !e.isService() {
 		return e, nil
 	}
-	return nil, refuse(statev1.Error_KIND_NOT_FOUND, field, "there is no endpoint %s: it was removed, or its lease ended before it was confirmed; add it again", id)
+	return nil, refuse(statev1.Error_KIND_NOT_FOUND, field,
+		"there is no endpoint %s: it was removed, or its lease ended before it was confirmed; add it again", id)
 }
 
 // activeNode returns a node that accepts new endpoints.
@@ -359,7 +367,9 @@ func (c *command) activeNode(field, id string) (*node, *refusal) {
 		return nil, bad
 	}
 	if n.msg.Availability == statev1.Availability_AVAILABILITY_DRAIN {
-		return nil, refuse(statev1.Error_KIND_REFUSED, field, "node %s is drained and takes no new endpoints: choose another node, or activate it with `overlayctl node activate %s`", n.msg.Name, n.msg.Name)
+		return nil, refuse(statev1.Error_KIND_REFUSED, field,
+			"node %s is drained and takes no new endpoints: choose another node, or activate it with `overlayctl node activate %s`",
+			n.msg.Name, n.msg.Name)
 	}
 	return n, nil
 }

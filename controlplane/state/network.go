@@ -80,7 +80,8 @@ func parseNetwork(m *statev1.Network) (*network, *refusal) {
 		return nil, bad
 	}
 	if m.FloodRate > maxFloodRate {
-		return nil, invalid("flood_rate", "%d is out of range: choose from 1 to %d frames a second, or 0 for each host's own setting", m.FloodRate, maxFloodRate)
+		return nil, invalid("flood_rate",
+			"%d is out of range: choose from 1 to %d frames a second, or 0 for each host's own setting", m.FloodRate, maxFloodRate)
 	}
 	created, bad := checkTime("created", m.Created)
 	if bad != nil {
@@ -178,7 +179,8 @@ func checkMTU(n uint32, subnets []subnet) *refusal {
 	// The upper bound follows from the largest underlay IP packet. IPv4 has the smaller overhead.
 	most, err := mtu.OverlayOf(math.MaxUint16, mtu.IPv4)
 	if err != nil || int64(n) < int64(least) || int64(n) > int64(most) {
-		return invalid("mtu", "%d is out of range: choose from %d to %d for these subnets, or 0 to have it derived from the underlay", n, least, most)
+		return invalid("mtu",
+			"%d is out of range: choose from %d to %d for these subnets, or 0 to have it derived from the underlay", n, least, most)
 	}
 	return nil
 }
@@ -243,10 +245,12 @@ func (c *content) nodeWithin(p netip.Prefix) (found nodeAddr, ok bool) {
 // networkConflict checks a new or updated network for conflicts with the state.
 func (c *content) networkConflict(n *network) *refusal {
 	if other := c.netNames[n.msg.Name]; other != nil && other.id != n.id {
-		return refuse(statev1.Error_KIND_EXISTS, "name", "there is a network %s already, with the ID %s: choose another name", n.msg.Name, other.msg.Id)
+		return refuse(statev1.Error_KIND_EXISTS, "name",
+			"there is a network %s already, with the ID %s: choose another name", n.msg.Name, other.msg.Id)
 	}
 	if other := c.vnis[n.msg.Vni]; other != nil && other.id != n.id {
-		return refuse(statev1.Error_KIND_EXISTS, "vni", "VNI %d belongs to network %s: choose another one, or 0 to have one allocated", n.msg.Vni, other.msg.Name)
+		return refuse(statev1.Error_KIND_EXISTS, "vni",
+			"VNI %d belongs to network %s: choose another one, or 0 to have one allocated", n.msg.Vni, other.msg.Name)
 	}
 	if bad := c.subnetConflict(n, c.exclusiveOver); bad != nil {
 		return bad

@@ -30,14 +30,16 @@ func (c *command) createNetwork(k *statev1.CreateNetwork) *refusal {
 		}
 		n, p, ok := c.alloc.findSubnet()
 		if !ok {
-			return refuse(statev1.Error_KIND_EXHAUSTED, "subnets", "no /24 of 10.0.0.0/8 is free: give a subnet, or remove networks that are not needed")
+			return refuse(statev1.Error_KIND_EXHAUSTED, "subnets",
+				"no /24 of 10.0.0.0/8 is free: give a subnet, or remove networks that are not needed")
 		}
 		m.Subnets, nextSubnet = []string{p.String()}, n+1
 	}
 	if m.Vni == 0 {
 		vni, ok := c.alloc.findVNI()
 		if !ok {
-			return refuse(statev1.Error_KIND_EXHAUSTED, "vni", "no VNI from %d on is free: give one below, or remove networks that are not needed", firstVNI)
+			return refuse(statev1.Error_KIND_EXHAUSTED, "vni",
+				"no VNI from %d on is free: give one below, or remove networks that are not needed", firstVNI)
 		}
 		m.Vni, nextVNI = vni, vni+1
 	}
@@ -75,7 +77,8 @@ func (c *command) updateNetwork(k *statev1.UpdateNetwork) *refusal {
 		m.ServiceAddresses = *k.ServiceAddresses
 	}
 	if m.Docker != nil && (m.WayOut != seg.net.msg.WayOut || !m.ServiceAddresses) {
-		return refuse(statev1.Error_KIND_REFUSED, "", "Docker created network %s, so this setting cannot change: remove the network in Docker, and create it again", m.Name)
+		return refuse(statev1.Error_KIND_REFUSED, "",
+			"Docker created network %s, so this setting cannot change: remove the network in Docker, and create it again", m.Name)
 	}
 	if !proto.Equal(m, seg.net.msg) {
 		m.Index = c.index
@@ -100,7 +103,8 @@ func (c *command) removeNetwork(k *statev1.RemoveNetwork) *refusal {
 	}
 	endpoints := slices.Collect(c.onNetwork(seg.net.id))
 	if used := slices.DeleteFunc(slices.Clone(endpoints), (*endpoint).idle); len(used) > 0 {
-		return refuse(statev1.Error_KIND_IN_USE, "id", "network %s has %d endpoints, such as %s: remove them first", seg.net.msg.Name, len(used), used[0].label())
+		return refuse(statev1.Error_KIND_IN_USE, "id",
+			"network %s has %d endpoints, such as %s: remove them first", seg.net.msg.Name, len(used), used[0].label())
 	}
 	for _, e := range endpoints {
 		c.commitRemoval(e)

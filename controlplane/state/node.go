@@ -60,7 +60,8 @@ func parseNode(m *statev1.Node) (*node, *refusal) {
 		}
 	}
 	if len(m.PublicKey) == 0 || len(m.PublicKey) > maxKey {
-		return nil, invalid("public_key", "%d bytes are not a public key: give the key of the node's certificate, of at most %d bytes", len(m.PublicKey), maxKey)
+		return nil, invalid("public_key",
+			"%d bytes are not a public key: give the key of the node's certificate, of at most %d bytes", len(m.PublicKey), maxKey)
 	}
 	joined, bad := checkTime("joined", m.Joined)
 	if bad != nil {
@@ -106,15 +107,19 @@ func (c *content) nodeConflict(n *node) *refusal {
 		return refuse(statev1.Error_KIND_EXISTS, "name", "the name %s belongs to node %s: choose another one", n.msg.Name, other.msg.Id)
 	}
 	if other := c.nodeKeys[string(n.msg.PublicKey)]; other != nil && other.id != n.id {
-		return refuse(statev1.Error_KIND_EXISTS, "public_key", "the key belongs to node %s (%s): join with an empty data directory to generate a new one", other.msg.Name, other.msg.Id)
+		return refuse(statev1.Error_KIND_EXISTS, "public_key",
+			"the key belongs to node %s (%s): join with an empty data directory to generate a new one", other.msg.Name, other.msg.Id)
 	}
 	for i, a := range n.addrs {
 		if taken, ok := c.nodeAddrs.Get(nodeAddr{addr: a}); ok && taken.node.id != n.id {
-			return refuse(statev1.Error_KIND_EXISTS, element("addresses", i), "%v belongs to node %s (%s): give this node another address, or remove that node if it is gone",
+			return refuse(statev1.Error_KIND_EXISTS, element("addresses", i),
+				"%v belongs to node %s (%s): give this node another address, or remove that node if it is gone",
 				a, taken.node.msg.Name, taken.node.msg.Id)
 		}
 		if in, ok := c.exclusiveOver(netip.PrefixFrom(a, a.BitLen())); ok {
-			return refuse(statev1.Error_KIND_EXISTS, element("addresses", i), "%v is in the subnet %v of network %s, whose containers could not reach it then: use another address, or remove that network",
+			return refuse(statev1.Error_KIND_EXISTS, element("addresses", i),
+				"%v is in the subnet %v of network %s, whose containers could not reach it then: "+
+					"use another address, or remove that network",
 				a, in.prefix, in.net.msg.Name)
 		}
 	}

@@ -53,7 +53,9 @@ func (c *command) addNode(k *statev1.AddNode) *refusal {
 	old := c.node(idOrZero(m.GetId()))
 	if old != nil {
 		if !bytes.Equal(old.msg.PublicKey, m.PublicKey) {
-			return refuse(statev1.Error_KIND_CONFLICT, "node.public_key", "node %s is a member with another key: join under a new ID, as with an empty data directory, or remove that node first", m.Id)
+			return refuse(statev1.Error_KIND_CONFLICT, "node.public_key",
+				"node %s is a member with another key: join under a new ID, as with an empty data directory, or remove that node first",
+				m.Id)
 		}
 		m.Joined = old.msg.Joined
 		if k.Node.Availability == statev1.Availability_AVAILABILITY_UNSPECIFIED {
@@ -108,7 +110,8 @@ func (c *command) changeNode(old, n *node) *refusal {
 	was := old != nil && old.msg.Role == statev1.Role_ROLE_MANAGER
 	is := n.msg.Role == statev1.Role_ROLE_MANAGER
 	if is && !was && c.managers >= MaxManagers {
-		return refuse(statev1.Error_KIND_REFUSED, "role", "there are already %d managers, and more would slow down every change: join as a worker, or demote a manager first", c.managers)
+		return refuse(statev1.Error_KIND_REFUSED, "role",
+			"there are already %d managers, and more would slow down every change: join as a worker, or demote a manager first", c.managers)
 	}
 	if was && !is && c.managers == 1 {
 		return refuse(statev1.Error_KIND_REFUSED, "role", "node %s is the last manager: promote another node first", old.msg.Name)
@@ -136,11 +139,13 @@ func (c *command) removeNode(k *statev1.RemoveNode) *refusal {
 		return bad
 	}
 	if n.msg.Role == statev1.Role_ROLE_MANAGER && c.managers == 1 {
-		return refuse(statev1.Error_KIND_REFUSED, "id", "node %s is the last manager, so the cluster's state would be lost: promote another node first", n.msg.Name)
+		return refuse(statev1.Error_KIND_REFUSED, "id",
+			"node %s is the last manager, so the cluster's state would be lost: promote another node first", n.msg.Name)
 	}
 	for e := range c.onNode(n.id) {
 		if !k.Force && !e.idle() {
-			return refuse(statev1.Error_KIND_IN_USE, "id", "node %s has endpoints, such as %s: remove them first, or use --force to remove them too", n.msg.Name, e.label())
+			return refuse(statev1.Error_KIND_IN_USE, "id",
+				"node %s has endpoints, such as %s: remove them first, or use --force to remove them too", n.msg.Name, e.label())
 		}
 	}
 	for _, e := range slices.Collect(c.onNode(n.id)) {

@@ -60,10 +60,12 @@ func (c *content) subnetConflict(n *network, over func(netip.Prefix) (netSubnet,
 	}
 	for i, s := range n.subnets {
 		if other, ok := over(s.prefix); ok && other.net.id != n.id {
-			return refuse(statev1.Error_KIND_EXISTS, element("subnets", i), "%v overlaps %v of network %s: choose another one", s.prefix, other.prefix, other.net.msg.Name)
+			return refuse(statev1.Error_KIND_EXISTS, element("subnets", i),
+				"%v overlaps %v of network %s: choose another one", s.prefix, other.prefix, other.net.msg.Name)
 		}
 		if a, ok := c.nodeWithin(s.prefix); ok {
-			return refuse(statev1.Error_KIND_EXISTS, element("subnets", i), "%v contains the underlay address %v of node %s, which containers could not reach then: choose another subnet",
+			return refuse(statev1.Error_KIND_EXISTS, element("subnets", i),
+				"%v contains the underlay address %v of node %s, which containers could not reach then: choose another subnet",
 				s.prefix, a.addr, a.node.msg.Name)
 		}
 	}
@@ -111,7 +113,8 @@ func (c *content) onlyCopy(n *network) *refusal {
 		return nil
 	}
 	if other := c.createdFrom(n.msg.Docker); other != nil {
-		return refuse(statev1.Error_KIND_EXISTS, "docker.id", "network %s was created from this Docker network already: use that one", other.msg.Name)
+		return refuse(statev1.Error_KIND_EXISTS, "docker.id",
+			"network %s was created from this Docker network already: use that one", other.msg.Name)
 	}
 	return nil
 }

@@ -92,7 +92,8 @@ func (c *command) setPolicies(k *statev1.SetPolicies) *refusal {
 		named[key] = true
 		if i >= len(k.Put) {
 			if old == nil {
-				return refuse(statev1.Error_KIND_NOT_FOUND, element("remove", i-len(k.Put)), "network %s has no policy %s: see `overlayctl policy list`", show(m.GetNetwork()), show(m.GetName()))
+				return refuse(statev1.Error_KIND_NOT_FOUND, element("remove", i-len(k.Put)),
+					"network %s has no policy %s: see `overlayctl policy list`", show(m.GetNetwork()), show(m.GetName()))
 			}
 			remove, count = append(remove, old), count-1
 			continue
@@ -110,7 +111,8 @@ func (c *command) setPolicies(k *statev1.SetPolicies) *refusal {
 		}
 	}
 	if count > maxPolicies {
-		return refuse(statev1.Error_KIND_EXHAUSTED, "put", "the cluster would have %d policies, and the limit is %d: remove or merge some", count, maxPolicies)
+		return refuse(statev1.Error_KIND_EXHAUSTED, "put",
+			"the cluster would have %d policies, and the limit is %d: remove or merge some", count, maxPolicies)
 	}
 	c.commitPolicies(put, remove)
 	return nil

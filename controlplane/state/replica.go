@@ -55,7 +55,8 @@ func (r *Replica) Apply(b *statev1.Batch) (applied bool, err error) {
 	defer r.mu.Unlock()
 	c := r.c
 	fail := func(err error) (bool, error) {
-		return false, fmt.Errorf("apply the batch from index %d to %d to the replica at index %d: %w", b.GetPrevious(), b.GetIndex(), c.index, err)
+		return false, fmt.Errorf("apply the batch from index %d to %d to the replica at index %d: %w",
+			b.GetPrevious(), b.GetIndex(), c.index, err)
 	}
 	switch _, bad := parseID("cluster_id", b.GetClusterId()); {
 	case bad != nil:
@@ -92,7 +93,14 @@ func (c *content) applyDelta(d *statev1.Delta, index uint64) (undo func(), err e
 		return nil, fmt.Errorf("its index is %d: it belongs to another batch", d.GetIndex())
 	}
 	set := 0
-	for _, is := range []bool{d.Network != nil, d.Node != nil, d.Endpoint != nil, d.RemovedNetwork != "", d.RemovedNode != "", d.RemovedEndpoint != "", d.Rules != 0, d.Policy != nil, d.RemovedPolicy != nil} {
+	present := []bool{
+		d.Network != nil, d.RemovedNetwork != "",
+		d.Node != nil, d.RemovedNode != "",
+		d.Endpoint != nil, d.RemovedEndpoint != "",
+		d.Policy != nil, d.RemovedPolicy != nil,
+		d.Rules != 0,
+	}
+	for _, is := range present {
 		if is {
 			set++
 		}

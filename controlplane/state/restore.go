@@ -140,7 +140,9 @@ func (p *partReader) newer(version uint32) error {
 		return err
 	}
 	last := new(statev1.Snapshot)
-	if proto.Unmarshal(body, last) != nil || last.GetTrailer().GetParts() != p.parts-1 || !bytes.Equal(last.GetTrailer().GetSha256(), p.sum.Sum(nil)) {
+	decoded := proto.Unmarshal(body, last) == nil
+	trailer := last.GetTrailer()
+	if !decoded || trailer.GetParts() != p.parts-1 || !bytes.Equal(trailer.GetSha256(), p.sum.Sum(nil)) {
 		return damaged("its checksum is wrong")
 	}
 	return &VersionError{What: "the snapshot", Needs: version}

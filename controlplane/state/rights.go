@@ -80,7 +80,8 @@ func (c *content) takenMAC(e *endpoint) *refusal {
 	more := e.rights.granted().allowedMACs()
 	for _, m := range more {
 		if other := c.byMAC.find(&endpoint{network: e.network, mac: m}); other != nil && other.id != e.id {
-			return refuse(statev1.Error_KIND_EXISTS, "allow_macs", "%v is the MAC address of endpoint %s: choose another one", m, other.label())
+			return refuse(statev1.Error_KIND_EXISTS, "allow_macs",
+				"%v is the MAC address of endpoint %s: choose another one", m, other.label())
 		}
 	}
 	for _, other := range c.segments[e.network].allowed {
@@ -88,9 +89,11 @@ func (c *content) takenMAC(e *endpoint) *refusal {
 			switch {
 			case other.id == e.id:
 			case m == e.mac:
-				return refuse(statev1.Error_KIND_EXISTS, "mac", "%v is allowed to endpoint %s: choose another one, or none to have one made", m, other.label())
+				return refuse(statev1.Error_KIND_EXISTS, "mac",
+					"%v is allowed to endpoint %s: choose another one, or none to have one made", m, other.label())
 			case slices.Contains(more, m):
-				return refuse(statev1.Error_KIND_EXISTS, "allow_macs", "%v is allowed to endpoint %s, and a MAC address cannot be at two places: choose another one", m, other.label())
+				return refuse(statev1.Error_KIND_EXISTS, "allow_macs",
+					"%v is allowed to endpoint %s, and a MAC address cannot be at two places: choose another one", m, other.label())
 			}
 		}
 	}
@@ -184,9 +187,11 @@ func (c *content) addressInUse(field string, a netip.Addr, other *endpoint) *ref
 		return refuse(statev1.Error_KIND_EXISTS, field, "%v is a spare address of node %s, reserved for its next "+
 			"container: try again, or choose another one", a, node)
 	case other.host:
-		return refuse(statev1.Error_KIND_EXISTS, field, "%v is the address of node %s itself on this network: try again, or choose another one", a, node)
+		return refuse(statev1.Error_KIND_EXISTS, field,
+			"%v is the address of node %s itself on this network: try again, or choose another one", a, node)
 	}
-	return refuse(statev1.Error_KIND_EXISTS, field, "%v is the address of endpoint %s on node %s: choose another one, or remove that endpoint", a, other.label(), node)
+	return refuse(statev1.Error_KIND_EXISTS, field,
+		"%v is the address of endpoint %s on node %s: choose another one, or remove that endpoint", a, other.label(), node)
 }
 
 // ownWithin returns another endpoint on e's network that has an address in p, and that address. It returns nil if there

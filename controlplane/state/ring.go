@@ -34,7 +34,8 @@ func (r *ring) add(b *statev1.Batch, sum uint64) {
 
 // since returns the batches after index, if the ring has them all.
 func (r *ring) since(index uint64) ([]*statev1.Batch, bool) {
-	i, found := slices.BinarySearchFunc(r.batches, index, func(b *statev1.Batch, index uint64) int { return cmp.Compare(b.Previous, index) })
+	byPrevious := func(b *statev1.Batch, index uint64) int { return cmp.Compare(b.Previous, index) }
+	i, found := slices.BinarySearchFunc(r.batches, index, byPrevious)
 	if !found {
 		return nil, false // too old, or from another history
 	}
@@ -66,7 +67,8 @@ func (s *Store) Forked(index, sum uint64) bool {
 	if index == s.c.index {
 		return sum != 0 && sum != s.c.totalSum()
 	}
-	i, found := slices.BinarySearchFunc(s.ring.batches, index, func(b *statev1.Batch, index uint64) int { return cmp.Compare(b.Index, index) })
+	byIndex := func(b *statev1.Batch, index uint64) int { return cmp.Compare(b.Index, index) }
+	i, found := slices.BinarySearchFunc(s.ring.batches, index, byIndex)
 	if !found {
 		return i > 0
 	}

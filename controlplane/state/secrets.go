@@ -41,7 +41,8 @@ func checkSecrets(m *statev1.Secrets) *refusal {
 		}
 	}
 	if next := m.Succession; len(next.GetCertificate()) > maxDER || len(next.GetKey()) > maxDER {
-		return invalid("succession", "its certificate has %d bytes and its key %d: give at most %d", len(next.Certificate), len(next.Key), maxDER)
+		return invalid("succession",
+			"its certificate has %d bytes and its key %d: give at most %d", len(next.Certificate), len(next.Key), maxDER)
 	}
 	if len(m.GossipKeys) > maxGossipKeys {
 		return invalid("gossip_keys", "%d keys are too many: give at most %d", len(m.GossipKeys), maxGossipKeys)

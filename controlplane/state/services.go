@@ -39,7 +39,8 @@ func (c *command) setService(k *statev1.SetService) *refusal {
 	}
 	n := seg.net
 	if !n.msg.ServiceAddresses && !n.msg.Ingress {
-		return refuse(statev1.Error_KIND_REFUSED, "network", "network %s has no service addresses: run `overlayctl network update %s --service-addresses`", n.msg.Name, n.msg.Name)
+		return refuse(statev1.Error_KIND_REFUSED, "network",
+			"network %s has no service addresses: run `overlayctl network update %s --service-addresses`", n.msg.Name, n.msg.Name)
 	}
 	e := &endpoint{network: n.id, generation: 1, index: c.index}
 	if bad := cmp.Or(e.parseService(k.Service).under("service"), e.parseIPs(k.Ips)); bad != nil {
@@ -84,7 +85,8 @@ func (c *command) portConflict(n *network, s *statev1.Service) *refusal {
 		other := e.workload.get().GetService()
 		for _, p := range other.Ports {
 			if other.Name != s.Name && wanted[[2]uint32{p.Protocol, p.Published}] {
-				return refuse(statev1.Error_KIND_EXISTS, "service.ports", "service %s publishes port %d already: choose another port", other.Name, p.Published)
+				return refuse(statev1.Error_KIND_EXISTS, "service.ports",
+					"service %s publishes port %d already: choose another port", other.Name, p.Published)
 			}
 		}
 	}
@@ -104,7 +106,8 @@ func (c *command) allocateService(n *network, e *endpoint) *refusal {
 		}
 		a, ok := p.find(c.content, n.id, p.middle()+byName(0)%p.middle(), byName)
 		if !ok {
-			return refuse(statev1.Error_KIND_EXHAUSTED, "ips", "no address of %v of network %s is free for %s: use a network with a larger subnet", p.subnet.prefix, n.msg.Name, e.name)
+			return refuse(statev1.Error_KIND_EXHAUSTED, "ips",
+				"no address of %v of network %s is free for %s: use a network with a larger subnet", p.subnet.prefix, n.msg.Name, e.name)
 		}
 		e.setIP(a)
 	}

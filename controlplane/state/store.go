@@ -56,12 +56,16 @@ func (s *Store) Apply(index uint64, entry []byte) (*statev1.Result, *statev1.Bat
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if index <= s.applied {
-		return nil, nil, fmt.Errorf("apply the command at index %d: the one at index %d was applied before it; the Raft store and the state of this node do not belong together: remove this node's data and join again",
+		return nil, nil, fmt.Errorf("apply the command at index %d: the one at index %d was applied before it; "+
+			"the Raft store and the state of this node do not belong together: "+
+			"remove this node's data and join again",
 			index, s.applied)
 	}
 	cmd := new(statev1.Command)
 	if err := proto.Unmarshal(entry, cmd); err != nil {
-		return nil, nil, fmt.Errorf("apply the command at index %d: it cannot be decoded: %w: the Raft log of this node is damaged, or of a newer version: upgrade overlayd, or remove this node's data and join again",
+		return nil, nil, fmt.Errorf("apply the command at index %d: it cannot be decoded: %w: "+
+			"the Raft log of this node is damaged, or of a newer version: "+
+			"upgrade overlayd, or remove this node's data and join again",
 			index, err)
 	}
 	if err := Understood(cmd); err != nil {
@@ -126,7 +130,9 @@ func (c *command) begin(cmd *statev1.Command) (bad *refusal) {
 	case *statev1.Command_Bootstrap, *statev1.Command_RaiseRules: // these set the cluster version
 	default:
 		if cmd.Version > c.clusterVersion {
-			return refuse(statev1.Error_KIND_REFUSED, "version", "the command needs cluster version %d, and the cluster is at version %d: upgrade all nodes first", cmd.Version, c.clusterVersion)
+			return refuse(statev1.Error_KIND_REFUSED, "version",
+				"the command needs cluster version %d, and the cluster is at version %d: upgrade all nodes first",
+				cmd.Version, c.clusterVersion)
 		}
 	}
 	if _, first := cmd.Kind.(*statev1.Command_Bootstrap); !first && c.clusterID == "" {

@@ -92,7 +92,11 @@ func newContent(alloc *allocator) *content {
 		vnis:     map[uint32]*network{},
 		subnets:  btree.NewG(degree, func(a, b netSubnet) bool { return a.prefix.Addr().Less(b.prefix.Addr()) }),
 		swarmSubnets: btree.NewG(degree, func(a, b netSubnet) bool {
-			return cmp.Or(a.prefix.Addr().Compare(b.prefix.Addr()), cmp.Compare(a.prefix.Bits(), b.prefix.Bits()), cmp.Compare(a.net.id, b.net.id)) < 0
+			return cmp.Or(
+				a.prefix.Addr().Compare(b.prefix.Addr()),
+				cmp.Compare(a.prefix.Bits(), b.prefix.Bits()),
+				cmp.Compare(a.net.id, b.net.id),
+			) < 0
 		}),
 
 		byID:      newEndpointTree(byID),
@@ -282,7 +286,8 @@ func (t *Tables) endpointRecords(networkID, nodeID string) []*endpoint {
 	case nodeID != "" && node == 0: // node 0 would match the services
 		return nil
 	case nodeID != "":
-		return slices.DeleteFunc(slices.Collect(t.c.onNode(node)), func(e *endpoint) bool { return networkID != "" && e.network != network })
+		onOtherNetwork := func(e *endpoint) bool { return networkID != "" && e.network != network }
+		return slices.DeleteFunc(slices.Collect(t.c.onNode(node)), onOtherNetwork)
 	case networkID != "":
 		return slices.Collect(t.c.onNetwork(network))
 	}

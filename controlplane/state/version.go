@@ -63,14 +63,16 @@ func since(m protoreflect.Message) uint32 {
 // raiseRules raises the cluster version.
 func (c *command) raiseRules(k *statev1.RaiseRules) *refusal {
 	if k.Version > c.version {
-		return invalid("version", "%d is newer than the command's version %d, so nodes that do not support it would keep the old behaviour", k.Version, c.version)
+		return invalid("version",
+			"%d is newer than the command's version %d, so nodes that do not support it would keep the old behaviour", k.Version, c.version)
 	}
 	if k.Version <= c.clusterVersion {
 		return nil // already raised
 	}
 	for n := range c.nodes.Ascend {
 		if n.msg.Index > k.Nodes {
-			return refuse(statev1.Error_KIND_CONFLICT, "nodes", "node %s joined or changed meanwhile: check the versions of all nodes again", n.msg.Name)
+			return refuse(statev1.Error_KIND_CONFLICT, "nodes",
+				"node %s joined or changed meanwhile: check the versions of all nodes again", n.msg.Name)
 		}
 	}
 	c.changeVersion(k.Version)

@@ -22,7 +22,8 @@ const (
 	maxTraits   = 32 << 10 // bytes
 )
 
-// workload is the Container and the Traits, or the Service, of an endpoint, in wire form, so that records stay comparable. The zero value is none.
+// workload holds an endpoint's Container and Traits, or its Service. It is in wire form, so that records stay comparable.
+// The zero value holds nothing.
 type workload unique.Handle[string]
 
 func newWorkload(m *statev1.Endpoint) workload {
@@ -47,7 +48,8 @@ func (f form) workload(w workload) form {
 		f = f.text("container").text(c.Name).text(c.Task).texts(c.Services).text(yes(c.Unready)).later("IPv4 only", yes(c.Ipv4Only))
 	}
 	if s != nil {
-		f = f.text("service").text(s.Swarm).texts(s.Aliases).texts(s.Draining).later("IPv6", yes(s.Ipv6)).later("client address", yes(s.ClientAddress))
+		f = f.text("service").text(s.Swarm).texts(s.Aliases).texts(s.Draining).
+			later("IPv6", yes(s.Ipv6)).later("client address", yes(s.ClientAddress))
 		f = f.later("affinity", yes(s.Affinity)).later("prefer local", yes(s.PreferLocal))
 		if s.Listen != nil {
 			f = f.text("listen").texts(s.Listen.Prefixes).texts(s.Listen.Interfaces)
@@ -152,7 +154,8 @@ func parseListen(m *statev1.Listen) (*statev1.Listen, *refusal) {
 func checkDockerName(field string, all ...string) *refusal {
 	for _, s := range all {
 		if len(s) > maxText || strings.Trim(s, nameBytes+"ABCDEFGHIJKLMNOPQRSTUVWXYZ_.") != "" {
-			return invalid(field, "%s is not usable as a name: use at most %d letters, digits, hyphens, underscores and dots", show(s), maxText)
+			return invalid(field,
+				"%s is not usable as a name: use at most %d letters, digits, hyphens, underscores and dots", show(s), maxText)
 		}
 	}
 	return nil

@@ -159,7 +159,8 @@ func (c *Cluster) Leave(_ context.Context, req *overlaydv1.LeaveRequest) (*overl
 	}
 	defer c.mu.Unlock()
 	if n := c.self(); n != nil && n.Role == api.RoleManager && c.managers() == 1 && !req.DestroyCluster {
-		return nil, api.Errorf(api.Refused, "destroy_cluster", "this is the last manager, and the cluster ends with it; set destroy_cluster if that is meant")
+		return nil, api.Errorf(api.Refused, "destroy_cluster",
+			"this is the last manager, and the cluster ends with it; set destroy_cluster if that is meant")
 	}
 	c.c = ClusterContent{}
 	return &overlaydv1.LeaveResponse{}, nil
@@ -265,9 +266,17 @@ func (c *Cluster) GetClusterStatus(context.Context, *overlaydv1.GetClusterStatus
 	}
 	defer c.mu.Unlock()
 	st := &overlaydv1.ClusterStatus{
-		ClusterId: c.c.ID, Node: proto.CloneOf(c.self()), Quorum: !c.c.NoQuorum, Term: 7, RaftIndex: c.c.Index, ReplicaIndex: c.c.Index,
-		Nodes: uint64(len(c.c.Nodes)), Networks: uint64(len(c.c.Networks)), Endpoints: uint64(len(c.c.Endpoints)), Problems: slices.Clone(c.c.Problems),
-		Rules: proto.CloneOf(c.c.Rules),
+		ClusterId:    c.c.ID,
+		Node:         proto.CloneOf(c.self()),
+		Quorum:       !c.c.NoQuorum,
+		Term:         7,
+		RaftIndex:    c.c.Index,
+		ReplicaIndex: c.c.Index,
+		Nodes:        uint64(len(c.c.Nodes)),
+		Networks:     uint64(len(c.c.Networks)),
+		Endpoints:    uint64(len(c.c.Endpoints)),
+		Problems:     slices.Clone(c.c.Problems),
+		Rules:        proto.CloneOf(c.c.Rules),
 	}
 	for _, n := range c.c.Nodes {
 		if n.Role != api.RoleManager {

@@ -110,8 +110,18 @@ func (c *Cluster) CreateNetwork(_ context.Context, req *overlaydv1.CreateNetwork
 		return nil, api.Errorf(api.Exists, "name", "the network %s has that name; choose another one", other.Id)
 	}
 	n := &overlaydv1.ClusterNetwork{
-		Id: c.id(), Name: req.Name, Vni: req.Vni, Subnets: req.Subnets, Gateways: req.Gateways, Mtu: req.Mtu, Mss: req.Mss, Created: timestamppb.New(c.now),
-		WayOut: !req.Internal, Metadata: req.Metadata, FloodRate: req.FloodRate, Encrypted: req.Encrypted,
+		Id:        c.id(),
+		Name:      req.Name,
+		Vni:       req.Vni,
+		Subnets:   req.Subnets,
+		Gateways:  req.Gateways,
+		Mtu:       req.Mtu,
+		Mss:       req.Mss,
+		Created:   timestamppb.New(c.now),
+		WayOut:    !req.Internal,
+		Metadata:  req.Metadata,
+		FloodRate: req.FloodRate,
+		Encrypted: req.Encrypted,
 	}
 	n.Vni = cmp.Or(n.Vni, 4096+uint32(len(c.c.Networks)))
 	if len(n.Subnets) == 0 {
@@ -126,7 +136,9 @@ func (c *Cluster) CreateNetwork(_ context.Context, req *overlaydv1.CreateNetwork
 }
 
 // ListClusterNetworks implements api.Networks.
-func (c *Cluster) ListClusterNetworks(context.Context, *overlaydv1.ListClusterNetworksRequest) (*overlaydv1.ListClusterNetworksResponse, error) {
+func (c *Cluster) ListClusterNetworks(
+	context.Context, *overlaydv1.ListClusterNetworksRequest,
+) (*overlaydv1.ListClusterNetworksResponse, error) {
 	if err := c.enter(true, false); err != nil {
 		return nil, err
 	}
@@ -186,9 +198,23 @@ func (c *Cluster) AddEndpoint(_ context.Context, req *overlaydv1.AddEndpointRequ
 	defer c.mu.Unlock()
 	self := c.self()
 	e := &overlaydv1.Endpoint{
-		Id: c.id(), Network: n.Name, NetworkId: n.Id, Name: req.Name, Ips: req.Ips, Mac: req.Mac, Node: self.GetName(), NodeId: self.GetId(),
-		Generation: 1, Status: api.EndpointAttached, Netns: req.Netns, Interface: req.Interface, Mtu: 1450,
-		Published: req.Publish, AllowAddresses: req.AllowAddresses, AllowMacs: req.AllowMacs, Router: req.Router,
+		Id:             c.id(),
+		Network:        n.Name,
+		NetworkId:      n.Id,
+		Name:           req.Name,
+		Ips:            req.Ips,
+		Mac:            req.Mac,
+		Node:           self.GetName(),
+		NodeId:         self.GetId(),
+		Generation:     1,
+		Status:         api.EndpointAttached,
+		Netns:          req.Netns,
+		Interface:      req.Interface,
+		Mtu:            1450,
+		Published:      req.Publish,
+		AllowAddresses: req.AllowAddresses,
+		AllowMacs:      req.AllowMacs,
+		Router:         req.Router,
 	}
 	if len(e.Ips) == 0 {
 		p, err := netip.ParsePrefix(n.Subnets[0])
@@ -249,8 +275,10 @@ func (c *Cluster) UpdateEndpoint(_ context.Context, req *overlaydv1.UpdateEndpoi
 	e.Published = append(slices.DeleteFunc(e.Published, func(p string) bool {
 		return slices.ContainsFunc(req.Unpublish, func(u string) bool { return strings.HasPrefix(p, u+":") })
 	}), req.Publish...)
-	e.AllowAddresses = append(slices.DeleteFunc(e.AllowAddresses, func(a string) bool { return slices.Contains(req.DisallowAddresses, a) }), req.AllowAddresses...)
-	e.AllowMacs = append(slices.DeleteFunc(e.AllowMacs, func(m string) bool { return slices.Contains(req.DisallowMacs, m) }), req.AllowMacs...)
+	keptAddresses := slices.DeleteFunc(e.AllowAddresses, func(a string) bool { return slices.Contains(req.DisallowAddresses, a) })
+	e.AllowAddresses = append(keptAddresses, req.AllowAddresses...)
+	keptMACs := slices.DeleteFunc(e.AllowMacs, func(m string) bool { return slices.Contains(req.DisallowMacs, m) })
+	e.AllowMacs = append(keptMACs, req.AllowMacs...)
 	if req.Router != nil {
 		e.Router = *req.Router
 	}

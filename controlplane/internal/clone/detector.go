@@ -81,7 +81,10 @@ func (d *Detector) Refusal() error {
 	if d.original == "" {
 		return nil
 	}
-	return peer.Refusef("another host, at %s, has the identity of this node, as after cloning a disk, so this one stays out of the cluster. To make it a separate node, run `overlayctl leave --force` and join again. If the other host is the copy, do that there, and restart overlayd here", d.original)
+	return peer.Refusef("another host, at %s, has the identity of this node, as after cloning a disk, "+
+		"so this one stays out of the cluster. "+
+		"To make it a separate node, run `overlayctl leave --force` and join again. "+
+		"If the other host is the copy, do that there, and restart overlayd here", d.original)
 }
 
 // elsewhere returns this node's registered control addresses that are not local to this host.
@@ -172,7 +175,8 @@ func (d *Detector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if caller.NodeID == d.peers.Self.ID && r.URL.Query().Get("process") != d.process {
 		from, _, _ := net.SplitHostPort(r.RemoteAddr)
-		d.report(fmt.Sprintf("another host, at %s, has a copy of this node's disk and identity, so it stays out of the cluster: run `overlayctl leave --force` there and join again", from))
+		d.report(fmt.Sprintf("another host, at %s, has a copy of this node's disk and identity, so it stays out of the cluster: "+
+			"run `overlayctl leave --force` there and join again", from))
 	}
 	peer.WriteJSON(w, process{d.process})
 }
@@ -198,7 +202,8 @@ func (d *Detector) Conflict(id string, a, b netip.Addr) {
 			}
 		}
 		if process[0] != process[1] {
-			d.report(fmt.Sprintf("two hosts, at %v and %v, have the identity of node %s, as after cloning a disk: run `overlayctl leave --force` on the copy and join again", a, b, n.Name))
+			d.report(fmt.Sprintf("two hosts, at %v and %v, have the identity of node %s, as after cloning a disk: "+
+				"run `overlayctl leave --force` on the copy and join again", a, b, n.Name))
 		}
 	})
 }

@@ -40,7 +40,8 @@ func (s *Server) checkBackup(r io.Reader) (io.WriterTo, error) {
 		return nil, err
 	}
 	if here := s.Store.ClusterID(); here != "" && store.ClusterID() != here {
-		return nil, peer.Refusef("the backup is of cluster %s, and this is %s: restore it on a host that is in no cluster", store.ClusterID(), here)
+		return nil, peer.Refusef("the backup is of cluster %s, and this is %s: restore it on a host that is in no cluster",
+			store.ClusterID(), here)
 	}
 	if v := store.Rules(); v > max(s.Store.Rules(), 1) { // older managers would halt, and older workers could not sync
 		ctx, cancel := context.WithTimeout(context.Background(), peer.CallTimeout)
@@ -93,7 +94,9 @@ func (s *Server) keepNode(ctx context.Context, n *statev1.Node, version uint32) 
 		return errs
 	}
 	if v := s.Store.VersionFor(addNode(n)); v > s.Store.Rules() && v <= version { // it joined from inside a Swarm's subnet
-		_, err := s.Propose(ctx, &statev1.Command{Kind: &statev1.Command_RaiseRules{RaiseRules: &statev1.RaiseRules{Version: v, Nodes: s.Store.Index()}}})
+		_, err := s.Propose(ctx, &statev1.Command{Kind: &statev1.Command_RaiseRules{
+			RaiseRules: &statev1.RaiseRules{Version: v, Nodes: s.Store.Index()},
+		}})
 		errs = append(errs, err)
 	}
 	if _, err := s.Propose(ctx, addNode(n)); err != nil {
@@ -106,7 +109,8 @@ func (s *Server) keepNode(ctx context.Context, n *statev1.Node, version uint32) 
 // containers, whose hosts are about to register them again.
 func (s *Server) removeSpares(ctx context.Context) error {
 	for slices.ContainsFunc(s.Store.Endpoints("", ""), func(e *statev1.Endpoint) bool { return e.Spare }) {
-		if _, err := s.Propose(ctx, &statev1.Command{Kind: &statev1.Command_CollectLeases{CollectLeases: &statev1.CollectLeases{Spares: true}}}); err != nil {
+		collect := &statev1.Command{Kind: &statev1.Command_CollectLeases{CollectLeases: &statev1.CollectLeases{Spares: true}}}
+		if _, err := s.Propose(ctx, collect); err != nil {
 			return fmt.Errorf("remove the nodes' spare addresses: %w", err)
 		}
 	}
@@ -131,7 +135,8 @@ func (s *Server) Recreate(ctx context.Context, backup io.Reader, self *statev1.N
 			return nil, err
 		}
 		copy(nowhere[8:], suffix)
-		if _, err := s.Propose(ctx, UpdateNode(&statev1.UpdateNode{Id: id, Addresses: []string{netip.AddrFrom16(nowhere).String()}})); err != nil {
+		move := UpdateNode(&statev1.UpdateNode{Id: id, Addresses: []string{netip.AddrFrom16(nowhere).String()}})
+		if _, err := s.Propose(ctx, move); err != nil {
 			return nil, err
 		}
 	}

@@ -76,11 +76,13 @@ func (s *Server) contest(ctx context.Context, k claim, taken map[string][]string
 			holders = append(holders, holder{s.Store.Node(id), a})
 		}
 	}
-	for _, a := range peer.AskAll(holders, func(h holder) (bool, error) { return h.node != nil && s.answers(ctx, h.node, h.address), nil }) {
+	stillAnswers := func(h holder) (bool, error) { return h.node != nil && s.answers(ctx, h.node, h.address), nil }
+	for _, a := range peer.AskAll(holders, stillAnswers) {
 		if h := a.From; a.Value {
 			return peer.Refusal{
 				Kind: statev1.Error_KIND_EXISTS, Field: fmt.Sprintf("%s[%d]", k.field, slices.Index(k.addresses, h.address)),
-				Message: fmt.Sprintf("%s belongs to node %s (%s), which answers there: give this node another address", h.address, h.node.Name, h.node.Id),
+				Message: fmt.Sprintf("%s belongs to node %s (%s), which answers there: give this node another address",
+					h.address, h.node.Name, h.node.Id),
 			}
 		}
 	}
@@ -109,7 +111,8 @@ func (s *Server) answers(ctx context.Context, n *statev1.Node, address string) b
 		}
 	})
 	for ctx.Err() == nil {
-		c, err := s.peers.Dial(ctx, identity.Expect{NodeID: n.Id, Overdue: true}, netip.AddrPortFrom(usable[0], uint16(n.ControlPort)).String(), peer.ProtocolAPI)
+		control := netip.AddrPortFrom(usable[0], uint16(n.ControlPort))
+		c, err := s.peers.Dial(ctx, identity.Expect{NodeID: n.Id, Overdue: true}, control.String(), peer.ProtocolAPI)
 		if err == nil {
 			_ = c.Close() // no request was sent
 			return true
@@ -159,7 +162,9 @@ func (s *Server) grant(ctx context.Context, k claim, c *statev1.Command) (*state
 }
 
 // revoke removes addresses from a node.
-func (s *Server) revoke(ctx context.Context, id string, lost []string, propose func(context.Context, *statev1.Command) (*statev1.Result, error)) error {
+func (s *Server) revoke(
+	ctx context.Context, id string, lost []string, propose func(context.Context, *statev1.Command) (*statev1.Result, error),
+) error {
 	n := s.Store.Node(id)
 	if n == nil {
 		return nil
@@ -167,7 +172,8 @@ func (s *Server) revoke(ctx context.Context, id string, lost []string, propose f
 	if _, err := propose(ctx, UpdateNode(&statev1.UpdateNode{Id: id, Addresses: state.Without(n, lost)})); err != nil {
 		return fmt.Errorf("take %s from node %s, which does not answer there: %w", strings.Join(lost, ", "), n.Name, err)
 	}
-	s.log.Warn("took addresses away from a node that no longer answers there, because another node has them now", "name", n.Name, "id", id, "addresses", lost)
+	s.log.Warn("took addresses away from a node that no longer answers there, because another node has them now",
+		"name", n.Name, "id", id, "addresses", lost)
 	return nil
 }
 

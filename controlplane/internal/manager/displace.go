@@ -23,7 +23,9 @@ const (
 // proposeDisplacing is Propose, except that services give up the addresses which the command requests.
 func (s *Server) proposeDisplacing(ctx context.Context, c *statev1.Command) (*statev1.Result, error) {
 	res, err := s.Propose(ctx, c)
-	if e := res.GetError(); c.GetSetService() != nil || e.GetKind() != statev1.Error_KIND_EXISTS || !strings.Contains(e.Message, heldByService) {
+	refusal := res.GetError()
+	serviceHasAddress := refusal.GetKind() == statev1.Error_KIND_EXISTS && strings.Contains(refusal.Message, heldByService)
+	if c.GetSetService() != nil || !serviceHasAddress {
 		return res, err
 	}
 	for range maxMoves {
@@ -33,7 +35,8 @@ func (s *Server) proposeDisplacing(ctx context.Context, c *statev1.Command) (*st
 		}
 		switch moved, err := s.Propose(ctx, move); {
 		case err == nil:
-			s.log.Info("a service gave its address to a container", "conflict", strings.Split(res.Error.Message, ": ")[0], "ips", moved.Endpoint.GetIps())
+			s.log.Info("a service gave its address to a container",
+				"conflict", strings.Split(res.Error.Message, ": ")[0], "ips", moved.Endpoint.GetIps())
 		case peer.Refused(err) == nil: // a refusal means that another command was faster
 			return nil, err
 		}

@@ -124,7 +124,8 @@ func (s *Server) vacate(ctx context.Context, address string) error {
 // collectLeases removes endpoints that were not confirmed in time.
 func (s *Server) collectLeases(ctx context.Context) error {
 	now := time.Now()
-	if now.Sub(s.since) < collectAfter || !slices.ContainsFunc(s.Store.Leases(), func(e *statev1.Endpoint) bool { return e.LeaseEnd.AsTime().Before(now) }) {
+	expired := func(e *statev1.Endpoint) bool { return e.LeaseEnd.AsTime().Before(now) }
+	if now.Sub(s.since) < collectAfter || !slices.ContainsFunc(s.Store.Leases(), expired) {
 		return nil
 	}
 	result, err := s.Propose(ctx, &statev1.Command{Kind: &statev1.Command_CollectLeases{CollectLeases: &statev1.CollectLeases{}}})
@@ -153,7 +154,8 @@ func (s *Server) lateLeases(now time.Time) (ids []string) {
 
 func (s *Server) collectLateLeases(ctx context.Context) error {
 	for _, id := range s.lateLeases(time.Now()) {
-		if _, err := s.Propose(ctx, &statev1.Command{Kind: &statev1.Command_RemoveEndpoint{RemoveEndpoint: &statev1.RemoveEndpoint{Id: id}}}); err != nil {
+		remove := &statev1.Command{Kind: &statev1.Command_RemoveEndpoint{RemoveEndpoint: &statev1.RemoveEndpoint{Id: id}}}
+		if _, err := s.Propose(ctx, remove); err != nil {
 			return fmt.Errorf("remove endpoint %s: %w", id, err)
 		}
 		s.log.Info("removed an endpoint that was never confirmed", "endpoint", id)

@@ -26,7 +26,11 @@ import (
 // stabilizeTime is how long a new manager has to keep up before it gets a vote. With a short Raft heartbeat it is less.
 const stabilizeTime = 3 * time.Second
 
-var notStarted = &health.Check{Name: "manager", Level: slog.LevelError, Message: "this manager cannot take part in Raft; continuing as a worker"}
+var notStarted = &health.Check{
+	Name:    "manager",
+	Level:   slog.LevelError,
+	Message: "this manager cannot take part in Raft; continuing as a worker",
+}
 
 var errNoManager = errors.New("this node is not a manager")
 

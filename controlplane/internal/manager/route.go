@@ -189,7 +189,9 @@ func (s *Server) raiseVersion(ctx context.Context, version uint32) error {
 		for _, n := range nodes {
 			newest = max(newest, n.Index)
 		}
-		_, err := s.Propose(ctx, &statev1.Command{Kind: &statev1.Command_RaiseRules{RaiseRules: &statev1.RaiseRules{Version: version, Nodes: newest}}})
+		_, err := s.Propose(ctx, &statev1.Command{Kind: &statev1.Command_RaiseRules{
+			RaiseRules: &statev1.RaiseRules{Version: version, Nodes: newest},
+		}})
 		if err == nil {
 			s.log.Info("raised the cluster version; nodes cannot be downgraded to a release that does not support it", "rules", version)
 		} else if peer.Refused(err).GetKind() != statev1.Error_KIND_CONFLICT || attempt == raiseAttempts {
@@ -243,14 +245,16 @@ func (s *Server) checkQuorum(ctx context.Context, without string) error {
 		if at, known := s.controlAddress(x.ID); known {
 			x.Address = at // Raft's address may be stale
 		}
-		return peer.Ask(ctx, s.peers.Manager(peer.Manager{ID: x.ID, Address: x.Address}, peer.QuickTimeout), peer.Conn.GetRaft, &peerv1.GetRaftRequest{})
+		target := s.peers.Manager(peer.Manager{ID: x.ID, Address: x.Address}, peer.QuickTimeout)
+		return peer.Ask(ctx, target, peer.Conn.GetRaft, &peerv1.GetRaftRequest{})
 	}) {
 		if a.Err != nil {
 			silent = append(silent, fmt.Errorf("no answer from %s: %w", a.From.ID, a.Err))
 		}
 	}
 	if answers, need := len(left)-len(silent), len(left)/2+1; len(left) > 0 && answers < need {
-		return fmt.Errorf("%d voting managers would be left; changes need %d of them, but only %d answer: repair or remove the others first (%w)", len(left), need, answers, errors.Join(silent...))
+		return fmt.Errorf("%d voting managers would be left; changes need %d of them, but only %d answer: "+
+			"repair or remove the others first (%w)", len(left), need, answers, errors.Join(silent...))
 	}
 	return nil
 }

@@ -107,7 +107,8 @@ func (m *Manager) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 		return nil, err
 	}
 	if known, needed := max(req.Rules, 1), s.Store.Rules(); known < needed { // an old release sends none and knows version 1
-		return nil, peer.ToWire(peer.Refusef("the cluster version is %d, and overlayd on the joining host supports only version %d: install the release that the other nodes have", needed, known))
+		return nil, peer.ToWire(peer.Refusef("the cluster version is %d, and overlayd on the joining host supports only version %d: "+
+			"install the release that the other nodes have", needed, known))
 	}
 	key, err := identity.RequestKey(req.CertificateRequest)
 	if err != nil {
@@ -123,12 +124,14 @@ func (m *Manager) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 	case old != nil: // the node missed a CA rotation
 		node.Availability = old.Availability
 		if old.Role != role {
-			return nil, peer.ToWire(peer.Refusef("node %s is a %s of this cluster: use the token for that role", old.Name, peer.RoleName(old.Role)))
+			return nil, peer.ToWire(peer.Refusef("node %s is a %s of this cluster: use the token for that role",
+				old.Name, peer.RoleName(old.Role)))
 		}
 	case node.VxlanPort != port && req.AnyVxlanPort: // the host asks again with the cluster's port
 		return &peerv1.JoinResponse{CaCertificate: secrets.CaCertificate, VxlanPort: port}, nil
 	case node.VxlanPort != port:
-		return nil, peer.ToWire(peer.Refusef("the cluster uses UDP port %d for VXLAN, and overlayd on the host that joins uses %d: set underlay.port to %[1]d in its configuration, and restart it", port, node.VxlanPort))
+		return nil, peer.ToWire(peer.Refusef("the cluster uses UDP port %d for VXLAN, and overlayd on the host that joins uses %d: "+
+			"set underlay.port to %[1]d in its configuration, and restart it", port, node.VxlanPort))
 	case m.Admit != nil:
 		if err := m.Admit(askedAddresses(node)); err != nil {
 			return nil, peer.ToWire(peer.Refusef("%v", err))
@@ -161,7 +164,8 @@ func roleOfToken(secrets *statev1.Secrets, token identity.Token) (statev1.Role, 
 	case worker:
 		return statev1.Role_ROLE_WORKER, nil
 	}
-	return 0, peer.Errorf(connect.CodePermissionDenied, "the token is not valid for this cluster, or was rotated: get the current one with `overlayctl token show` on a manager")
+	return 0, peer.Errorf(connect.CodePermissionDenied,
+		"the token is not valid for this cluster, or was rotated: get the current one with `overlayctl token show` on a manager")
 }
 
 // proposeNode adds a joining node to the state, and raises the cluster version if its addresses need that. supported is the newest

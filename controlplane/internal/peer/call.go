@@ -74,7 +74,8 @@ func newConn(t http.RoundTripper, host string) Conn {
 		peerv1connect.NewAuthorityServiceClient(c, url, limit), peerv1connect.NewCaptureServiceClient(c, url, limit),
 		peerv1connect.NewExplainServiceClient(c, url, limit), peerv1connect.NewFiguresServiceClient(c, url, limit),
 		peerv1connect.NewJoinServiceClient(c, url, limit, clusterversion.Relay()), peerv1connect.NewPeerServiceClient(c, url, limit),
-		peerv1connect.NewRulesServiceClient(c, url, limit), peerv1connect.NewSealServiceClient(c, url, connect.WithReadMaxBytes(MaxRequest)),
+		peerv1connect.NewRulesServiceClient(c, url, limit),
+		peerv1connect.NewSealServiceClient(c, url, connect.WithReadMaxBytes(MaxRequest)),
 		peerv1connect.NewBenchServiceClient(c, url, connect.WithReadMaxBytes(MaxRequest)),
 		peerv1connect.NewSwarmNodeServiceClient(c, url, connect.WithReadMaxBytes(MaxAnswer)),
 		peerv1connect.NewHistoryServiceClient(c, url, limit), c, url,
@@ -94,7 +95,8 @@ const AnnounceProcedure = "/overlayd/announce"
 
 // Announce calls AnnounceProcedure.
 func (c Conn) Announce(ctx context.Context, b *statev1.Batch) (*connect.Response[emptypb.Empty], error) {
-	return connect.NewClient[statev1.Batch, emptypb.Empty](c.client, c.url+AnnounceProcedure, connect.WithReadMaxBytes(MaxAnswer)).CallUnary(ctx, connect.NewRequest(b))
+	client := connect.NewClient[statev1.Batch, emptypb.Empty](c.client, c.url+AnnounceProcedure, connect.WithReadMaxBytes(MaxAnswer))
+	return client.CallUnary(ctx, connect.NewRequest(b))
 }
 
 // StatusError is an HTTP status other than OK.
@@ -132,7 +134,9 @@ type Func = func(context.Context, Conn) error
 type Target func(ctx context.Context, f Func) error
 
 // Ask sends one request, such as Conn.GetKeys.
-func Ask[Req, Res any](ctx context.Context, to Target, method func(Conn, context.Context, *Req) (*Res, error), req *Req) (res *Res, err error) {
+func Ask[Req, Res any](
+	ctx context.Context, to Target, method func(Conn, context.Context, *Req) (*Res, error), req *Req,
+) (res *Res, err error) {
 	err = to(ctx, func(ctx context.Context, c Conn) (err error) {
 		res, err = method(c, ctx, req)
 		return err

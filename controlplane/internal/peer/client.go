@@ -83,7 +83,8 @@ func (c *Client) Dial(ctx context.Context, expect identity.Expect, address, prot
 func (c *Client) DialManager(ctx context.Context, m Manager, protocol string) (*tls.Conn, error) {
 	return wire.First(ctx, c.AddressesOf(m), func(ctx context.Context, address string) (*tls.Conn, error) {
 		// After a long outage of all managers, they must elect a leader before they can renew their certificates.
-		return c.Dial(ctx, identity.Expect{NodeID: m.ID, Role: statev1.Role_ROLE_MANAGER, Overdue: protocol == ProtocolRaft}, address, protocol)
+		expect := identity.Expect{NodeID: m.ID, Role: statev1.Role_ROLE_MANAGER, Overdue: protocol == ProtocolRaft}
+		return c.Dial(ctx, expect, address, protocol)
 	})
 }
 
@@ -240,7 +241,8 @@ func (c *Client) RequireVersion(ctx context.Context, nodes []*statev1.Node, vers
 	if len(todo) == 0 {
 		return nil
 	}
-	return Refusef("this needs cluster version %d, and not all nodes have confirmed that they support it: %s", version, strings.Join(todo, "; "))
+	return Refusef("this needs cluster version %d, and not all nodes have confirmed that they support it: %s",
+		version, strings.Join(todo, "; "))
 }
 
 func names(list []string) string {

@@ -62,7 +62,8 @@ func (c *Clocks) Reader(address string, next http.RoundTripper) http.RoundTrippe
 			defer res.Body.Close()
 			reason, _ := io.ReadAll(io.LimitReader(res.Body, MaxAnswer))
 			if string(bytes.TrimSpace(reason)) == errOverdue.Error() {
-				return nil, fmt.Errorf("it refuses this node's certificate, and this host's clock is %v its clock: set the clock that is wrong", skew)
+				return nil, fmt.Errorf("it refuses this node's certificate, and this host's clock is %v its clock: "+
+					"set the clock that is wrong", skew)
 			}
 			res.Body = io.NopCloser(bytes.NewReader(reason))
 		}

@@ -203,7 +203,9 @@ func (s *Syncer) candidates() []string {
 	}
 	var out []string
 	for _, m := range g.Members() {
-		if a := m.Addr.Addr().Unmap(); m.State == gossip.Alive && m.NodeID != self.ID && !slices.Contains(state.Addresses(s.tables.Node(m.NodeID)), a) {
+		a := m.Addr.Addr().Unmap()
+		livePeer := m.State == gossip.Alive && m.NodeID != self.ID
+		if livePeer && !slices.Contains(state.Addresses(s.tables.Node(m.NodeID)), a) {
 			out = append(out, netip.AddrPortFrom(a, self.ControlPort).String())
 		}
 	}

@@ -98,7 +98,8 @@ func (s *Syncer) saveLoop(ctx context.Context) error {
 	for ctx.Err() == nil && loop.Wait(ctx, s.unsaved, loop.Idle) {
 		text, err := "", s.replica.Save(false)
 		if err != nil {
-			text = fmt.Sprintf("this node cannot save its replica of the cluster's state, and needs a manager after a restart before it forwards: %v: make room on the disk, or repair it", err)
+			text = fmt.Sprintf("this node cannot save its replica of the cluster's state, "+
+				"and needs a manager after a restart before it forwards: %v: make room on the disk, or repair it", err)
 			time.AfterFunc(saveAgain, s.unsaved.Notify)
 		}
 		s.health.SetText(notSaved, "", text, "error", err)
@@ -183,7 +184,8 @@ func (s *Syncer) change(why cause, f func() ([]*statev1.Delta, error)) (err erro
 		return s.tables.Index(), deltas
 	})
 	if _, newer := errors.AsType[*state.VersionError](err); newer || errors.Is(err, state.ErrUnknown) {
-		s.health.SetText(unknownChange, "", fmt.Sprintf("this node does not understand the managers' state, and forwards with its replica at index %d: %v", s.tables.Index(), err), "error", err)
+		s.health.SetText(unknownChange, "", fmt.Sprintf("this node does not understand the managers' state, "+
+			"and forwards with its replica at index %d: %v", s.tables.Index(), err), "error", err)
 	}
 	if err != nil {
 		return err

@@ -35,7 +35,8 @@ func (d *Detector) suspects(ctx context.Context, s *manager.Server) (out []peer.
 		out = append(out, a.Value...)
 	}
 	if r := d.manager.Recovery; r != nil && time.Since(r.Time) < searchTime {
-		out = append(out, slices.DeleteFunc(slices.Clone(r.Managers), func(m peer.Manager) bool { return peer.IsManager(s.Store.Node(m.ID)) })...)
+		isOurs := func(m peer.Manager) bool { return peer.IsManager(s.Store.Node(m.ID)) }
+		out = append(out, slices.DeleteFunc(slices.Clone(r.Managers), isOurs)...)
 	}
 	for _, r := range d.rivals {
 		out = append(out, peer.Manager{Address: r.address})
@@ -87,7 +88,8 @@ func (d *Detector) rivalAt(ctx context.Context, address, leader string) (id stri
 	if err != nil || other.Role != statev1.Role_ROLE_MANAGER || other.NodeID == d.peers.Self.ID {
 		return "", err
 	}
-	err = peer.Dialed(address, 0, func(context.Context) (*tls.Conn, error) { return conn, nil })(ctx, func(ctx context.Context, c peer.Conn) error {
+	call := peer.Dialed(address, 0, func(context.Context) (*tls.Conn, error) { return conn, nil })
+	err = call(ctx, func(ctx context.Context, c peer.Conn) error {
 		// A manager answers this only after its leader has confirmed a quorum.
 		var there manager.Membership
 		if err := c.GetJSON(ctx, manager.MembershipPath+"?node="+url.QueryEscape(d.peers.Self.ID), peer.MaxAnswer, &there); err != nil {

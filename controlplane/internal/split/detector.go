@@ -40,7 +40,8 @@ var twoLeaders = &health.Check{
 	Resolved: "no second leader answers any more",
 	Effect:   "the sides may give one address to two containers, and workers follow either side",
 	Remedy: "keep one side, usually the one that was not recovered or restored; the other side's changes are lost. " +
-		"Run `overlayctl leave --destroy-cluster` on the other side's managers, and on nodes that only it lists; that ends only their side. " +
+		"Run `overlayctl leave --destroy-cluster` on the other side's managers, and on nodes that only it lists; " +
+		"that ends only their side. " +
 		"On the side that you keep, run `overlayctl node rm --force` for those that it still lists. " +
 		"Then run `overlayctl join` on them, and attach their containers again",
 }
@@ -151,8 +152,10 @@ func (d *Detector) describe(s *manager.Server) *report {
 	}
 	slices.Sort(ours)
 	slices.Sort(theirs)
-	r.Problem = fmt.Sprintf("the cluster has two leaders, as after `overlayctl cluster recover` or `overlayctl restore` while other managers "+
-		"were alive: one side is managed by %s; the other by %s; the managers of one side must run `overlayctl leave --destroy-cluster` and join the other",
+	r.Problem = fmt.Sprintf("the cluster has two leaders, "+
+		"as after `overlayctl cluster recover` or `overlayctl restore` while other managers were alive: "+
+		"one side is managed by %s; the other by %s; "+
+		"the managers of one side must run `overlayctl leave --destroy-cluster` and join the other",
 		strings.Join(ours, ", "), strings.Join(theirs, ", "))
 	return r
 }
