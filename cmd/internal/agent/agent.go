@@ -120,7 +120,14 @@ type Agent struct {
 
 // New returns an Agent. Call Restore next, then Run.
 func New(cfg Config) *Agent {
-	a := &Agent{cfg: cfg, cp: cfg.Cluster, log: cfg.Log, Health: health.New(cfg.Log), retry: loop.NewSignal(), SelfChanged: loop.NewSignal()}
+	a := &Agent{
+		cfg:         cfg,
+		cp:          cfg.Cluster,
+		log:         cfg.Log,
+		Health:      health.New(cfg.Log),
+		retry:       loop.NewSignal(),
+		SelfChanged: loop.NewSignal(),
+	}
 	a.caught, a.started = sync.NewCond(&a.mu), time.Now()
 	tableCopy := ""
 	if cfg.Runtime != "" {
@@ -134,7 +141,15 @@ func New(cfg Config) *Agent {
 	a.DNS = directory.New(a.cp.Tables(), a.cp.IsEarlyNetwork, a.Catalog, cfg.Host.Home, a.log)
 	a.Keys = keyexchange.New(a.cp, a.log)
 	a.Provisional, a.Policies = newProvisional(a), newPolicies(a)
-	a.Registrar = &Registrar{cp: a.cp, table: a.Table, ipam: a.IPAM, log: a.log, sync: a.sync, retry: a.retry, accepted: a.Provisional.accepted}
+	a.Registrar = &Registrar{
+		cp:       a.cp,
+		table:    a.Table,
+		ipam:     a.IPAM,
+		log:      a.log,
+		sync:     a.sync,
+		retry:    a.retry,
+		accepted: a.Provisional.accepted,
+	}
 	a.view, a.Balance = newView(), func(context.Context, string) {}
 	return a
 }

@@ -13,8 +13,12 @@ import (
 )
 
 var appliedCheck = &health.Check{
-	Name: "disk", Level: slog.LevelWarn, Once: true, Message: "cannot record in the runtime directory how new the kernel's rules are",
-	Effect: "after a restart, overlayd cannot tell whether its data directory is out of date", Remedy: "make room in the directory of the API socket",
+	Name:    "disk",
+	Level:   slog.LevelWarn,
+	Once:    true,
+	Message: "cannot record in the runtime directory how new the kernel's rules are",
+	Effect:  "after a restart, overlayd cannot tell whether its data directory is out of date",
+	Remedy:  "make room in the directory of the API socket",
 }
 
 // Applied says how new the rules in the kernel are. Its file is in the runtime directory, which lasts as long as those rules and does not

@@ -130,5 +130,6 @@ func (ns *nodes) carries(paths []vtep.PathStatus) int {
 
 // Reachable reports whether the path's current address is not known to be dead.
 func Reachable(p *vtep.PathStatus) bool {
-	return !slices.ContainsFunc(p.Candidates, func(c vtep.CandidateStatus) bool { return c.Chosen && (c.State == "lost" || c.State == "no route") })
+	chosenAndBroken := func(c vtep.CandidateStatus) bool { return c.Chosen && (c.State == "lost" || c.State == "no route") }
+	return !slices.ContainsFunc(p.Candidates, chosenAndBroken)
 }

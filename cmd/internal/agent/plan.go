@@ -26,7 +26,14 @@ func plan(v *view, n *network, records []*endpoint.Record) vtep.NetworkSpec {
 	// For each address family, the default route leads to the configured gateway, or else to the gateway interface.
 	routers := slices.Clone(spec.Gateways)
 	if e := n.gateway(v.self); e != nil {
-		a := vtep.Attachment{ID: e.Id, Name: "this host", MAC: addr.MAC(e.Mac), Addresses: inSubnets(e.Ips, spec.Subnets), Router: true, Metadata: n.Metadata}
+		a := vtep.Attachment{
+			ID:        e.Id,
+			Name:      "this host",
+			MAC:       addr.MAC(e.Mac),
+			Addresses: inSubnets(e.Ips, spec.Subnets),
+			Router:    true,
+			Metadata:  n.Metadata,
+		}
 		a.Addresses, a.Permit.Router = n.withTwin(v, e, a.Addresses), n.meshOptions().clientAddress
 		spec.Attachments = append(spec.Attachments, a)
 		for _, p := range a.Addresses {
@@ -56,8 +63,16 @@ func plan(v *view, n *network, records []*endpoint.Record) vtep.NetworkSpec {
 
 func planContainer(r *endpoint.Record, mac addr.MAC, subnets []netip.Prefix, routers []netip.Addr) vtep.Attachment {
 	a := vtep.Attachment{
-		ID: r.VTEPID(), Name: r.Name, NetNS: r.Path(), Interface: r.Interface, MAC: mac, Addresses: inSubnets(r.IPs, subnets),
-		Permit: convert.Permit(r.Router, r.AllowAddresses, r.AllowMACs), Published: r.Published, PortsHeld: r.PortsHeld, Handover: r.Handover,
+		ID:        r.VTEPID(),
+		Name:      r.Name,
+		NetNS:     r.Path(),
+		Interface: r.Interface,
+		MAC:       mac,
+		Addresses: inSubnets(r.IPs, subnets),
+		Permit:    convert.Permit(r.Router, r.AllowAddresses, r.AllowMACs),
+		Published: r.Published,
+		PortsHeld: r.PortsHeld,
+		Handover:  r.Handover,
 	}
 	if r.Handover && r.Link != endpoint.Offered {
 		a.Interface = "" // the runtime has it, and would not pick up another one
@@ -74,10 +89,15 @@ func planContainer(r *endpoint.Record, mac addr.MAC, subnets []netip.Prefix, rou
 func planRouted(v *view, n *network, r *endpoint.Record, subnets []netip.Prefix) *vtep.RoutedSpec {
 	own := &statev1.Endpoint{Name: r.Name, Ips: r.IPs, AllowAddresses: r.AllowAddresses}
 	spec := &vtep.RoutedSpec{
-		Device: r.Interface, Addresses: inSubnets(r.IPs, subnets), Blocks: convert.HostBlocks(own, subnets), Legacy: len(convert.Blocks(own)) == 0,
-		Permit: convert.Permit(r.Router, r.AllowAddresses, nil), Remote: map[netip.Prefix]netip.Addr{}, NoSourceCheck: r.CNIConfig == "",
-		Metadata:  n.Metadata,
-		CNIConfig: cmp.Or(r.CNIConfig, cniconf.File(cniconf.Dir, n.Name)), // release e12dd05 did not store it
+		Device:        r.Interface,
+		Addresses:     inSubnets(r.IPs, subnets),
+		Blocks:        convert.HostBlocks(own, subnets),
+		Legacy:        len(convert.Blocks(own)) == 0,
+		Permit:        convert.Permit(r.Router, r.AllowAddresses, nil),
+		Remote:        map[netip.Prefix]netip.Addr{},
+		NoSourceCheck: r.CNIConfig == "",
+		Metadata:      n.Metadata,
+		CNIConfig:     cmp.Or(r.CNIConfig, cniconf.File(cniconf.Dir, n.Name)), // release e12dd05 did not store it
 	}
 	for _, e := range n.endpoints {
 		for _, block := range convert.Blocks(e) {

@@ -30,9 +30,13 @@ const describeTime = 30 * time.Second
 var (
 	traitsCheck = &health.Check{
 		Level: slog.LevelWarn, Once: true, Message: "cannot tell the managers the labels of containers; will retry", Name: "policy_labels",
-		Effect: "this host enforces its containers' policies, but other hosts do not know their labels, and a node with an older release enforces no policy",
+		Effect: "this host enforces its containers' policies, but other hosts do not know their labels, " +
+			"and a node with an older release enforces no policy",
 	}
-	markerCheck = &health.Check{Level: slog.LevelWarn, Message: "cannot note that containers have policy labels; after a reboot they may be open for a moment"}
+	markerCheck = &health.Check{
+		Level:   slog.LevelWarn,
+		Message: "cannot note that containers have policy labels; after a reboot they may be open for a moment",
+	}
 )
 
 // Policies adds network policy to each pass. The Agent's lock guards its fields.
@@ -58,7 +62,13 @@ type policed struct {
 }
 
 func newPolicies(a *Agent) *Policies {
-	p := &Policies{a: a, marker: filepath.Join(filepath.Dir(a.cfg.File), "policy-labels"), activated: func() {}, networks: map[string]*policed{}, due: loop.NewSignal()}
+	p := &Policies{
+		a:         a,
+		marker:    filepath.Join(filepath.Dir(a.cfg.File), "policy-labels"),
+		activated: func() {},
+		networks:  map[string]*policed{},
+		due:       loop.NewSignal(),
+	}
 	_, err := os.Stat(p.marker)
 	p.expect = err == nil || a.applied.ExpectLabels
 	p.held = map[string][2]bool{}
@@ -67,7 +77,14 @@ func newPolicies(a *Agent) *Policies {
 
 func (p *Policies) input(n *network, endpoints map[string]*statev1.Endpoint, records []*endpoint.Record) *netpolicy.Network {
 	v := &p.a.view
-	return &netpolicy.Network{Network: n.Network, Policies: v.policies.Of(n.Network), Endpoints: endpoints, Records: records, Self: v.self, ExpectLabels: p.expect}
+	return &netpolicy.Network{
+		Network:      n.Network,
+		Policies:     v.policies.Of(n.Network),
+		Endpoints:    endpoints,
+		Records:      records,
+		Self:         v.self,
+		ExpectLabels: p.expect,
+	}
 }
 
 // plan returns the fields of a vtep.NetworkSpec. A network without policies costs no pass over its endpoints. The lock is held.
@@ -168,10 +185,13 @@ func (p *Policies) shareDue(ctx context.Context) (failed error) {
 	p.a.mu.Unlock()
 	for id, traits := range due {
 		soon, cancel := context.WithTimeout(ctx, requestTime)
-		_, err := p.a.cp.Propose(soon, &statev1.Command{Kind: &statev1.Command_UpdateEndpoint{UpdateEndpoint: &statev1.UpdateEndpoint{Id: id, Traits: traits}}})
+		_, err := p.a.cp.Propose(soon, &statev1.Command{Kind: &statev1.Command_UpdateEndpoint{
+			UpdateEndpoint: &statev1.UpdateEndpoint{Id: id, Traits: traits},
+		}})
 		cancel()
 		if err != nil && ctx.Err() == nil && !convert.Refused(err, statev1.Error_KIND_NOT_FOUND, "") {
-			failed = fmt.Errorf("the cluster does not have the labels of this host's containers: %s", convert.ErrorText(convert.APIError(err)))
+			failed = fmt.Errorf("the cluster does not have the labels of this host's containers: %s",
+				convert.ErrorText(convert.APIError(err)))
 			if !convert.Refused(err, statev1.Error_KIND_INVALID, "") { // the others would fail too
 				break
 			}

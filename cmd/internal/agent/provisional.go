@@ -56,7 +56,8 @@ func (p *Provisional) Lease(add *statev1.AddEndpoint) (*statev1.Endpoint, error)
 	}
 	e := &statev1.Endpoint{Id: identity.NewID(), Network: add.Network, Node: v.self, Ips: add.Ips, Mac: ipam.MACOf(add)}
 	if !announce.Covers(n) || !announce.Valid(n, e) {
-		return nil, errors.New("the container has no usable address on this network, and the managers have no leader to assign one: start the managers")
+		return nil, errors.New("the container has no usable address on this network, and the managers have no leader to assign one: " +
+			"start the managers")
 	}
 	if node := v.nodes[v.self]; node.GetAvailability() == statev1.Availability_AVAILABILITY_DRAIN {
 		return nil, fmt.Errorf("node %s is drained and takes no new endpoints: choose another node", node.Name)
@@ -66,7 +67,8 @@ func (p *Provisional) Lease(add *statev1.AddEndpoint) (*statev1.Endpoint, error)
 		if other.Service != nil {
 			holder = "service " + other.Service.Name
 		}
-		return nil, fmt.Errorf("%s has an address of this container (%s), and the managers have no leader to release it: start the managers, or choose another address", holder, FirstOf(slices.Clone(e.Ips), 2))
+		return nil, fmt.Errorf("%s has an address of this container (%s), and the managers have no leader to release it: "+
+			"start the managers, or choose another address", holder, FirstOf(slices.Clone(e.Ips), 2))
 	}
 	if len(p.a.Table.On(n.Id)) == 0 { // after a crash, the record needs its network
 		p.a.Health.Set(replicaCheck, "", p.a.cp.SaveReplica())
@@ -96,7 +98,13 @@ func (p *Provisional) Describe(id string, aliases []string, c *statev1.Container
 		return false
 	}
 	r := p.a.Table.Update(id, endpoint.NoEvent, func(r *endpoint.Record) {
-		r.Workload = endpoint.Workload{Aliases: aliases, Name: c.GetName(), Task: c.GetTask(), Services: c.GetServices(), Unready: c.GetUnready()}
+		r.Workload = endpoint.Workload{
+			Aliases:  aliases,
+			Name:     c.GetName(),
+			Task:     c.GetTask(),
+			Services: c.GetServices(),
+			Unready:  c.GetUnready(),
+		}
 	})
 	_ = p.a.sync() // the table reports a failure as a problem
 	return r != nil && r.Announced()

@@ -22,7 +22,10 @@ import (
 
 var (
 	networkCheck = &health.Check{Name: "network", Loss: true, Level: slog.LevelWarn, Message: "cannot update a network; will retry"}
-	replicaCheck = &health.Check{Level: slog.LevelWarn, Message: "cannot save the replica; after a crash, new containers may wait for the managers"}
+	replicaCheck = &health.Check{
+		Level:   slog.LevelWarn,
+		Message: "cannot save the replica; after a crash, new containers may wait for the managers",
+	}
 )
 
 // The methods of this file need a.mu held, except for sync.

@@ -106,7 +106,9 @@ func (g *Registrar) due() []*endpoint.Record {
 // Confirm tells the managers that an endpoint is attached, so that they keep its addresses.
 func (g *Registrar) Confirm(ctx context.Context, id string) error {
 	self, _ := g.cp.Self()
-	_, err := g.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_ConfirmEndpoint{ConfirmEndpoint: &statev1.ConfirmEndpoint{Id: id, Node: self}}})
+	_, err := g.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_ConfirmEndpoint{
+		ConfirmEndpoint: &statev1.ConfirmEndpoint{Id: id, Node: self},
+	}})
 	if err != nil {
 		return err // if the lease has expired, the replica shows that and the endpoint is registered again
 	}
@@ -245,10 +247,12 @@ func (g *Registrar) leaseOrGiveUp(ctx context.Context, r *endpoint.Record, self 
 			g.log.Warn("registered an endpoint again without its name, which another endpoint has now", "name", add.Name, "netns", r.NetNS)
 			add.Name = ""
 		case strings.HasSuffix(refusal.Field, ".allow_addresses") && len(add.AllowAddresses) > 0:
-			g.log.Warn("registered an endpoint again without the further addresses that it was allowed", "addresses", add.AllowAddresses, "netns", r.NetNS, "error", err)
+			g.log.Warn("registered an endpoint again without the further addresses that it was allowed",
+				"addresses", add.AllowAddresses, "netns", r.NetNS, "error", err)
 			add.AllowAddresses = nil
 		case strings.HasSuffix(refusal.Field, ".allow_macs") && len(add.AllowMacs) > 0:
-			g.log.Warn("registered an endpoint again without the further MAC addresses that it was allowed", "macs", r.AllowMACs, "netns", r.NetNS, "error", err)
+			g.log.Warn("registered an endpoint again without the further MAC addresses that it was allowed",
+				"macs", r.AllowMACs, "netns", r.NetNS, "error", err)
 			add.AllowMacs = nil
 		case taken && g.isSpare(r):
 			return nil, err // the managers delete all spare endpoints after they have restored a backup
@@ -283,7 +287,9 @@ func (g *Registrar) add(ctx context.Context, r *endpoint.Record, add *statev1.Ad
 
 // isSpare reports whether a spare endpoint of any node has an address of a record.
 func (g *Registrar) isSpare(r *endpoint.Record) bool {
-	return slices.ContainsFunc(g.cp.Tables().Endpoints(r.Network, ""), func(e *statev1.Endpoint) bool { return e.Spare && convert.Overlap(e.Ips, r.IPs) })
+	return slices.ContainsFunc(g.cp.Tables().Endpoints(r.Network, ""), func(e *statev1.Endpoint) bool {
+		return e.Spare && convert.Overlap(e.Ips, r.IPs)
+	})
 }
 
 // giveUp removes an interface whose endpoint cannot be registered again.

@@ -79,9 +79,12 @@ func Candidates(host Host, advertise, remotes []string) ([]netip.Addr, controlpl
 		}
 		if len(local) == 0 {
 			if len(advertise) > 0 {
-				return nil, choice, api.Errorf(api.Invalid, "advertise", "none of %s is on an interface of this host, and its own address cannot be derived: %w: add it to --advertise", strings.Join(advertise, ", "), err)
+				return nil, choice, api.Errorf(api.Invalid, "advertise",
+					"none of %s is on an interface of this host, and its own address cannot be derived: %w: add it to --advertise",
+					strings.Join(advertise, ", "), err)
 			}
-			return nil, choice, api.Errorf(api.Invalid, "advertise", "no address is given, and none can be derived: %w: use --advertise", err)
+			return nil, choice, api.Errorf(api.Invalid, "advertise",
+				"no address is given, and none can be derived: %w: use --advertise", err)
 		}
 	}
 	return append(local, elsewhere...), choice, nil

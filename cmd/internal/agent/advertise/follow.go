@@ -142,7 +142,9 @@ func (a *Addresses) check(ctx context.Context) (again bool) {
 	a.health.Set(moveCheck, "", a.agent.Move(next), "addresses", next, "retry", checkEvery)
 	ctx, cancel := context.WithTimeout(ctx, proposeTime)
 	defer cancel()
-	_, err = a.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_UpdateNode{UpdateNode: &statev1.UpdateNode{Id: id, Addresses: convert.Texts(next)}}})
+	_, err = a.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_UpdateNode{
+		UpdateNode: &statev1.UpdateNode{Id: id, Addresses: convert.Texts(next)},
+	}})
 	if err == nil {
 		a.log.Info("announced the new addresses of this host to the cluster", "before", now, "addresses", next)
 	}

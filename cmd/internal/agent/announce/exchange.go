@@ -58,7 +58,15 @@ type message struct {
 
 // New returns an Exchange. It calls changed when the announcement of another node has changed.
 func New(cp Cluster, changed func(context.Context), log *slog.Logger) *Exchange {
-	return &Exchange{cp: cp, changed: changed, log: log, wake: loop.NewSignal(), sent: map[string]message{}, calling: map[string]bool{}, received: map[string]message{}}
+	return &Exchange{
+		cp:       cp,
+		changed:  changed,
+		log:      log,
+		wake:     loop.NewSignal(),
+		sent:     map[string]message{},
+		calling:  map[string]bool{},
+		received: map[string]message{},
+	}
 }
 
 func same(a, b *statev1.Batch) bool {
@@ -109,7 +117,8 @@ func (x *Exchange) Run(ctx context.Context) {
 	})
 }
 
-// due returns the announcement, if there is one, and the nodes that need it now. A node has one call at a time, so a dead one delays no other.
+// due returns the announcement, if there is one, and the nodes that need it now. A node has one call at a time, so a dead one
+// delays no other.
 func (x *Exchange) due(nodes []*statev1.Node, interval time.Duration) (b *statev1.Batch, out []*statev1.Node) {
 	self, _ := x.cp.Self()
 	x.mu.Lock()

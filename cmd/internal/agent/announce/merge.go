@@ -167,7 +167,15 @@ func parse(n *statev1.Network, node string, e *statev1.Endpoint) *statev1.Endpoi
 		return nil
 	}
 	ips := slices.SortedFunc(slices.Values(convert.Addrs(e.Ips)), netip.Addr.Compare)
-	return &statev1.Endpoint{Id: e.Id, Network: n.Id, Node: node, Mac: e.Mac, Ips: convert.Texts(ips), Aliases: e.Aliases, Container: e.Container}
+	return &statev1.Endpoint{
+		Id:        e.Id,
+		Network:   n.Id,
+		Node:      node,
+		Mac:       e.Mac,
+		Ips:       convert.Texts(ips),
+		Aliases:   e.Aliases,
+		Container: e.Container,
+	}
 }
 
 // holders finds the endpoint that has an address on one network.

@@ -242,7 +242,8 @@ func (t *Table) Save() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	err := t.save()
-	if slices.ContainsFunc([]error{syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS, syscall.EIO}, func(e error) bool { return errors.Is(err, e) }) {
+	diskErrors := []error{syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS, syscall.EIO}
+	if slices.ContainsFunc(diskErrors, func(e error) bool { return errors.Is(err, e) }) {
 		return nil
 	}
 	return err

@@ -34,7 +34,8 @@ func (a *Allocator) reconcileGateway(ctx context.Context, n Network, inUse, rece
 	switch i := slices.IndexFunc(n.Own, (*statev1.Endpoint).GetHost); {
 	case i < 0 && inUse:
 		if err := a.LeaseGateway(ctx, n.Network); err != nil {
-			problem = fmt.Errorf("network %s: containers of this host have no egress, since the host got no address on the network: %w", n.Name, err)
+			problem = fmt.Errorf("network %s: containers of this host have no egress, since the host got no address on the network: %w",
+				n.Name, err)
 		}
 	case i >= 0 && !(n.WayOut && recent) && !n.Ingress: // the ingress gateway stays while the host is in a Swarm
 		if err := a.Delete(ctx, n.Own[i].Id); err != nil {
@@ -63,7 +64,8 @@ func (a *Allocator) LeaseGateway(ctx context.Context, n *statev1.Network) error 
 			}
 			if len(add.Ips) == 0 {
 				return controlplane.Refusal{Kind: statev1.Error_KIND_EXHAUSTED, Message: fmt.Sprintf(
-					"containers have all addresses of %v: remove one, or disable egress with `overlayctl network update %s --internal`", subnet, n.Name)}
+					"containers have all addresses of %v: remove one, or disable egress with `overlayctl network update %s --internal`",
+					subnet, n.Name)}
 			}
 		}
 		switch err := a.add(ctx, add); {
@@ -116,7 +118,9 @@ func (a *Allocator) highAddress(n *statev1.Network, self string, quarter uint32)
 	start := binary.BigEndian.Uint32(sum[:]) % max(1, size)
 	for i := range size {
 		ip := netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, last-(start+i)%size)))
-		if text := ip.String(); ip.Compare(subnet.Addr()) > 0 && !taken[text] && !slices.Contains(n.Gateways, text) && !convert.Contains(allowed, ip) {
+		text := ip.String()
+		inUse := taken[text] || slices.Contains(n.Gateways, text) || convert.Contains(allowed, ip)
+		if ip.Compare(subnet.Addr()) > 0 && !inUse {
 			return []string{text}
 		}
 	}

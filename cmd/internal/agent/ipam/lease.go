@@ -121,7 +121,8 @@ func (a *Allocator) Lease(ctx context.Context, req Request) (e *statev1.Endpoint
 		}
 		if e != nil {
 			e.Name, e.Aliases, e.Spare = req.Name, req.Aliases, false
-			return e, []string{"the managers have no leader; others find the endpoint by its address, and by its name when there is a leader again"}, nil
+			return e, []string{"the managers have no leader; " +
+				"others find the endpoint by its address, and by its name when there is a leader again"}, nil
 		}
 		if req.Provisional != nil {
 			e, err = req.Provisional(req.AddEndpoint)
@@ -135,7 +136,8 @@ func (a *Allocator) Lease(ctx context.Context, req Request) (e *statev1.Endpoint
 	}
 	if n := a.cp.Tables().Network(req.Network); n != nil {
 		if err := a.LeaseGateway(ctx, n); err != nil {
-			warnings = []string{fmt.Sprintf("it has no egress, since this host got no address on %s: %s", n.Name, convert.ErrorText(convert.APIError(err)))}
+			warnings = []string{fmt.Sprintf("it has no egress, since this host got no address on %s: %s",
+				n.Name, convert.ErrorText(convert.APIError(err)))}
 		}
 	}
 	return res.Endpoint, warnings, nil
@@ -149,10 +151,12 @@ func (a *Allocator) conflict(add *statev1.AddEndpoint, spare *statev1.Endpoint) 
 			continue
 		}
 		if i := slices.IndexFunc(add.Ips, func(ip string) bool { return slices.Contains(o.Ips, ip) }); i >= 0 {
-			return api.Errorf(api.Exists, fmt.Sprintf("ips[%d]", i), "%s belongs to endpoint %s: choose another one, or none to have one allocated", add.Ips[i], cmp.Or(o.Name, o.Id))
+			return api.Errorf(api.Exists, fmt.Sprintf("ips[%d]", i),
+				"%s belongs to endpoint %s: choose another one, or none to have one allocated", add.Ips[i], cmp.Or(o.Name, o.Id))
 		}
 		if add.Name != "" && o.Name == add.Name {
-			return api.Errorf(api.Exists, "name", "%s is the name of endpoint %s on this network: choose another one, or remove that endpoint", o.Name, o.Id)
+			return api.Errorf(api.Exists, "name",
+				"%s is the name of endpoint %s on this network: choose another one, or remove that endpoint", o.Name, o.Id)
 		}
 	}
 	return nil

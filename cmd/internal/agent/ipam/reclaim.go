@@ -118,7 +118,8 @@ func (a *Allocator) gatewayAdvice(network string) string {
 	if len(gateways) == 0 || !n.GetWayOut() {
 		return ""
 	}
-	return fmt.Sprintf("; hosts have %d of the addresses, for egress: `overlayctl network update %s --internal` frees them", len(gateways), n.Name)
+	return fmt.Sprintf("; hosts have %d of the addresses, for egress: `overlayctl network update %s --internal` frees them",
+		len(gateways), n.Name)
 }
 
 // within returns the first address of an endpoint that is in one of the prefixes.
@@ -147,7 +148,8 @@ func (a *Allocator) ask(ctx context.Context, node string, ip netip.Addr, network
 	}
 	if err != nil {
 		a.log.Info("a node did not give back an address that a container is to have", "peer", n.Name, "address", ip, "error", err)
-		return fmt.Errorf("node %s keeps %v for itself and does not give it back: start overlayd there, or choose another address; if the node is lost for good, remove it with `overlayctl node rm %s`", n.Name, ip, n.Name)
+		return fmt.Errorf("node %s keeps %v for itself and does not give it back: start overlayd there, or choose another address; "+
+			"if the node is lost for good, remove it with `overlayctl node rm %s`", n.Name, ip, n.Name)
 	}
 	return nil
 }
@@ -175,7 +177,11 @@ func (a *Allocator) Release(ctx context.Context, network string, prefixes []neti
 		gateway = gateway || e.Host
 		err := a.deleteIdle(ctx, e)
 		if errors.Is(err, endpoint.ErrTaken) {
-			return controlplane.Refusal{Kind: statev1.Error_KIND_EXISTS, Message: fmt.Sprintf("%v belongs to a container that node %s has just started: choose another address, or none to have one allocated", ip, t.Node(self).GetName())}
+			return controlplane.Refusal{
+				Kind: statev1.Error_KIND_EXISTS,
+				Message: fmt.Sprintf("%v belongs to a container that node %s has just started: "+
+					"choose another address, or none to have one allocated", ip, t.Node(self).GetName()),
+			}
 		}
 		if err != nil {
 			return err

@@ -167,7 +167,8 @@ func (a *Allocator) refill(ctx context.Context, self string, missing []*statev1.
 		got[n.Name]++
 	}
 	for name, count := range got {
-		a.log.Info("reserved spare addresses for containers that start while the managers have no leader", "network", name, "addresses", count)
+		a.log.Info("reserved spare addresses for containers that start while the managers have no leader",
+			"network", name, "addresses", count)
 	}
 }
 

@@ -21,7 +21,8 @@ func (t *Tracker) Admit(addresses []netip.Addr) (refusal error) {
 	if inspect(t.cfg.Port(), func(h *host) {
 		r, scope := t.derive(h, t.recordOf(h, m), m)
 		if d := leaving(h, r, scope, addresses); d != nil && !newSteerer(h, r, scope, m.addresses).steers(addresses) {
-			refusal = fmt.Errorf("the manager reaches %v by %s, which is outside its allowed underlay (%s): join through the manager's address on that underlay, "+
+			refusal = fmt.Errorf("the manager reaches %v by %s, which is outside its allowed underlay (%s): "+
+				"join through the manager's address on that underlay, "+
 				"and advertise an address there; or, if %[2]s may carry the containers' traffic in clear text, %[4]s",
 				addresses[0], d.Name, describe(scope), t.fixOn("the manager", widened(scope, d.Name)))
 		}
@@ -39,8 +40,10 @@ func (t *Tracker) Unreached() (problem string) {
 	if m.id == "" || inspect(t.cfg.Port(), func(h *host) {
 		r, scope := t.derive(h, t.recordOf(h, m), m)
 		if d := leaving(h, r, scope, m.managers); d != nil && !newSteerer(h, r, scope, m.addresses).steers(m.managers) {
-			problem = fmt.Sprintf("the managers advertise no address on the allowed underlay (%s), so no traffic reaches them: run `overlayctl node update --advertise` "+
-				"with such an address on each manager; or, if %s may carry the containers' traffic in clear text, %s", describe(scope), d.Name, t.fix(widened(scope, d.Name)))
+			problem = fmt.Sprintf("the managers advertise no address on the allowed underlay (%s), so no traffic reaches them: "+
+				"run `overlayctl node update --advertise` "+
+				"with such an address on each manager; or, if %s may carry the containers' traffic in clear text, %s",
+				describe(scope), d.Name, t.fix(widened(scope, d.Name)))
 		}
 	}) != nil {
 		return ""

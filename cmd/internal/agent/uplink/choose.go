@@ -41,7 +41,9 @@ func (t *Tracker) Choose(on advertise.Host, req Request) (*Change, error) {
 		return nil, api.Errorf(api.Invalid, "underlay", "%w", err)
 	}
 	if len(req.Underlay) > 0 && !t.cfg.Allowed.IsZero() {
-		return nil, api.Errorf(api.Refused, "underlay", "the configuration file sets underlay.allow to %s: change it there, and restart overlayd", strings.Join(t.cfg.Allowed.Words(), ","))
+		return nil, api.Errorf(api.Refused, "underlay",
+			"the configuration file sets underlay.allow to %s: change it there, and restart overlayd",
+			strings.Join(t.cfg.Allowed.Words(), ","))
 	}
 	t.changing.Lock()
 	t.mu.Lock()
@@ -118,7 +120,8 @@ func checkAdvertised(h *host, within view, list route.Allowed, advertised []stri
 	for _, text := range advertised {
 		a, _ := netip.ParseAddr(text) // Candidates reports errors
 		if d := h.holding(a); d != nil && !within.allows(d.Name, a) {
-			return api.Errorf(api.Invalid, "underlay", "the address %v on %s is outside the allowed underlay (%s): advertise another address, or add %s to the list",
+			return api.Errorf(api.Invalid, "underlay",
+				"the address %v on %s is outside the allowed underlay (%s): advertise another address, or add %s to the list",
 				a, d.Name, strings.Join(list.Words(), ", "), d.Name)
 		}
 	}
@@ -205,7 +208,8 @@ func (c confined) SourceTo(to netip.Addr) (netip.Addr, error) {
 func (c confined) Uplinks() (addresses []netip.Addr) {
 	v := c.view()
 	for _, d := range v.devices {
-		learned := v.record != nil && v.record.Allowed.IsZero() && slices.ContainsFunc(v.record.Links, func(l link) bool { return l.Name == d.Name && l.Learned })
+		learned := v.record != nil && v.record.Allowed.IsZero() &&
+			slices.ContainsFunc(v.record.Links, func(l link) bool { return l.Name == d.Name && l.Learned })
 		for _, p := range d.Addresses {
 			if v.scope != nil && d.carries() && !learned && v.scope.Allows(d.Name, p.Addr()) {
 				addresses = append(addresses, p.Addr())

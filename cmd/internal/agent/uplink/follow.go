@@ -32,7 +32,8 @@ func follow(h *host, r record, nodes []netip.Addr, joined netip.Addr) (record, *
 		r.add(h.holding(a), false)
 		return h.holding(a) != nil
 	})
-	r.Routes = slices.DeleteFunc(slices.Clone(r.Routes), func(p path) bool { return len(nodes) > 0 && !slices.ContainsFunc(nodes, p.Dst.Contains) })
+	leadsToNoNode := func(p path) bool { return len(nodes) > 0 && !slices.ContainsFunc(nodes, p.Dst.Contains) }
+	r.Routes = slices.DeleteFunc(slices.Clone(r.Routes), leadsToNoNode)
 	scope := recorded(h, &r)
 	for len(r.Links) > 0 && learn(h, &r, scope, nodes, joined) {
 		scope = recorded(h, &r)
@@ -195,7 +196,9 @@ func (r *record) facing(nodes []netip.Addr) (addresses []netip.Addr) {
 		i := slices.IndexFunc(l.Addresses, func(p netip.Prefix) bool { return slices.ContainsFunc(nodes, p.Contains) })
 		if i < 0 && l.Tunnel {
 			i = slices.IndexFunc(l.Addresses, func(p netip.Prefix) bool {
-				return slices.ContainsFunc(r.Routes, func(to path) bool { return to.Tunnel == l.Kind && to.Dst.Addr().Is4() == p.Addr().Is4() })
+				return slices.ContainsFunc(r.Routes, func(to path) bool {
+					return to.Tunnel == l.Kind && to.Dst.Addr().Is4() == p.Addr().Is4()
+				})
 			})
 		}
 		if l.Learned && i >= 0 {

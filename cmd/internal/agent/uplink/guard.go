@@ -11,8 +11,12 @@ import (
 )
 
 var guardCheck = &health.Check{
-	Name: "underlay_rules", Level: slog.LevelWarn, Once: true, Message: "cannot install the rule that keeps traffic on the allowed underlay; will retry",
-	Effect: "packets may leave by another interface for a moment when a route changes", Remedy: "load the kernel module nf_tables",
+	Name:    "underlay_rules",
+	Level:   slog.LevelWarn,
+	Once:    true,
+	Message: "cannot install the rule that keeps traffic on the allowed underlay; will retry",
+	Effect:  "packets may leave by another interface for a moment when a route changes",
+	Remedy:  "load the kernel module nf_tables",
 }
 
 // guard returns the input of the nftables rule that enforces a scope. r may be nil.
@@ -22,7 +26,8 @@ func (t *Tracker) guard(devices []*device, r *record, s *route.Scope, m membersh
 	}
 	u := ruleset.Underlay{
 		Interfaces: s.Devices(), Prefixes: s.Prefixes, Exempt: s.Exempt,
-		Addresses: slices.Concat(m.addresses, t.cfg.Configured), Peers: slices.Concat(m.peers, m.addresses), // the check for clones calls this node's own
+		Addresses: slices.Concat(m.addresses, t.cfg.Configured),
+		Peers:     slices.Concat(m.peers, m.addresses), // the check for clones calls this node's own
 		VXLANPort: t.cfg.Port(), GossipPort: m.gossipPort, ControlPort: m.controlPort,
 	}
 	u.Limited = slices.DeleteFunc(slices.Clone(s.Limited), func(name string) bool { return slices.Contains(s.Interfaces, name) })

@@ -141,7 +141,11 @@ func inspect(port uint16, use func(*host)) (failed error) {
 	}
 	for _, l := range links {
 		if a := l.Attrs(); !strings.HasPrefix(a.Name, ruleset.DevicePrefix) { // gateway interfaces lead into the overlay
-			d := &device{link: link{Name: a.Name, Kind: l.Type(), Tunnel: isTunnel(l), MAC: a.HardwareAddr.String(), Addresses: assigned[a.Index]}, index: a.Index, master: a.MasterIndex}
+			d := &device{
+				link:   link{Name: a.Name, Kind: l.Type(), Tunnel: isTunnel(l), MAC: a.HardwareAddr.String(), Addresses: assigned[a.Index]},
+				index:  a.Index,
+				master: a.MasterIndex,
+			}
 			d.down = a.Flags&net.FlagRunning == 0
 			if a.Flags&net.FlagLoopback != 0 {
 				d.Kind = kindLoopback

@@ -30,7 +30,8 @@ func corrected(h *host, r record, c controlplane.Choice, configured []netip.Addr
 // isOtherNetwork reports whether d is a tunnel, or has a subnet around a that the record lacks. An interface that only holds a
 // floating IP is neither.
 func (r *record) isOtherNetwork(d *device, a netip.Addr) bool {
-	if !d.carries() || slices.ContainsFunc(r.Links, func(l link) bool { return !l.Learned && (l.Name == d.Name || !d.Tunnel && l.onLink(a)) }) {
+	alreadyCovers := func(l link) bool { return !l.Learned && (l.Name == d.Name || !d.Tunnel && l.onLink(a)) }
+	if !d.carries() || slices.ContainsFunc(r.Links, alreadyCovers) {
 		return false
 	}
 	return d.Tunnel || slices.ContainsFunc(d.Addresses, func(p netip.Prefix) bool { return p.Contains(a) && !p.IsSingleIP() })

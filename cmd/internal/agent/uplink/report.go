@@ -96,8 +96,10 @@ func (t *Tracker) Outside(locals, peer []netip.Addr) (problem, fix string) {
 			return "", ""
 		}
 		if problem == "" {
-			problem = fmt.Sprintf("the route to {peers} by %s is outside the allowed underlay (%s), so overlayd sends nothing there", r.Device, describe(t.scope))
-			fix = fmt.Sprintf("restore the route by the allowed underlay, or give the peer an address there; if %s may carry the containers' traffic in clear text, %s",
+			problem = fmt.Sprintf("the route to {peers} by %s is outside the allowed underlay (%s), so overlayd sends nothing there",
+				r.Device, describe(t.scope))
+			fix = fmt.Sprintf("restore the route by the allowed underlay, or give the peer an address there; "+
+				"if %s may carry the containers' traffic in clear text, %s",
 				r.Device, t.fix(widened(t.scope, r.Device)))
 		}
 	}

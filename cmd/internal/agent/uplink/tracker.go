@@ -31,14 +31,20 @@ const (
 )
 
 var (
-	inspectCheck = &health.Check{Level: slog.LevelWarn, Message: "cannot read the interfaces and routes of this host; keeping the allowed underlay as it is"}
-	storeCheck   = &health.Check{
+	inspectCheck = &health.Check{
+		Level:   slog.LevelWarn,
+		Message: "cannot read the interfaces and routes of this host; keeping the allowed underlay as it is",
+	}
+	storeCheck = &health.Check{
 		Name: "underlay_record", Level: slog.LevelWarn, Once: true, Message: "cannot save the allowed underlay; will retry",
 		Effect: "after a restart the node may use outdated interfaces", Remedy: "make the data directory writable, and free some space",
 	}
 	loadCheck = &health.Check{
-		Name: "underlay_record", Level: slog.LevelWarn, Message: "cannot read the allowed underlay; recording it again from the addresses of this node",
-		Effect: "a list that was given with --underlay is lost", Remedy: "check `overlayctl status`, and run `overlayctl node update --underlay` with that list, or with auto",
+		Name:    "underlay_record",
+		Level:   slog.LevelWarn,
+		Message: "cannot read the allowed underlay; recording it again from the addresses of this node",
+		Effect:  "a list that was given with --underlay is lost",
+		Remedy:  "check `overlayctl status`, and run `overlayctl node update --underlay` with that list, or with auto",
 	}
 )
 
