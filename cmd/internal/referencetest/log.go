@@ -32,14 +32,16 @@ var (
 // health.Check literals in all packages of the module that the program imports.
 func LogMessages(t *testing.T) map[string][]string {
 	t.Helper()
-	list := exec.Command("go", "list", "-trimpath", "-buildvcs=false", "-deps", "-export", "-f", `{{.ImportPath}}|{{.Export}}|{{.Dir}}|{{join .GoFiles "|"}}`)
+	const format = `{{.ImportPath}}|{{.Export}}|{{.Dir}}|{{join .GoFiles "|"}}`
+	list := exec.Command("go", "list", "-trimpath", "-buildvcs=false", "-deps", "-export", "-f", format)
 	list.Env, list.Stderr = append(os.Environ(), "CGO_ENABLED=0"), t.Output()
 	out, err := list.Output()
 	if err != nil {
 		t.Fatalf("go list: %v", err)
 	}
 	fset, exports, messages := token.NewFileSet(), map[string]string{}, map[string][]string{}
-	config := types.Config{Importer: importer.ForCompiler(fset, "gc", func(path string) (io.ReadCloser, error) { return os.Open(exports[path]) })}
+	openExport := func(path string) (io.ReadCloser, error) { return os.Open(exports[path]) }
+	config := types.Config{Importer: importer.ForCompiler(fset, "gc", openExport)}
 	for line := range strings.Lines(string(out)) { // dependencies come first
 		fields := strings.Split(strings.TrimSpace(line), "|")
 		path, export, dir, names := fields[0], fields[1], fields[2], fields[3:]

@@ -55,9 +55,14 @@ func awaitPath(ctx context.Context, v VTEP, peer netip.Addr) (path vtep.PathStat
 func describe(p *vtep.PathStatus) *overlaydv1.BenchHost {
 	release, _ := benchhost.Kernel()
 	h := &overlaydv1.BenchHost{
-		Machine: fmt.Sprintf("Linux %s, %d cores of %s", release, runtime.NumCPU(), benchhost.CPUModel()), Version: api.BuildVersion().Version,
-		Device: printable.Line(p.Device), DeviceMtu: uint32(p.UnderlayMTU), PathMtu: uint32(p.PathMTU), Overhead: uint32(p.PathMTU) - uint32(p.OverlayMTU),
-		Mtus: map[string]uint32{}, Failures: map[string]string{},
+		Machine:   fmt.Sprintf("Linux %s, %d cores of %s", release, runtime.NumCPU(), benchhost.CPUModel()),
+		Version:   api.BuildVersion().Version,
+		Device:    printable.Line(p.Device),
+		DeviceMtu: uint32(p.UnderlayMTU),
+		PathMtu:   uint32(p.PathMTU),
+		Overhead:  uint32(p.PathMTU) - uint32(p.OverlayMTU),
+		Mtus:      map[string]uint32{},
+		Failures:  map[string]string{},
 	}
 	h.Offloads, h.FixedOffloads, _ = benchhost.Offloads(p.Device)
 	l, err := netlink.LinkByName(p.Device)
@@ -65,7 +70,8 @@ func describe(p *vtep.PathStatus) *overlaydv1.BenchHost {
 		return h
 	}
 	// A veth or TUN device reports a speed that it does not have.
-	if mbits, err := new(ethtool.EthtoolCmd).CmdGet(p.Device); err == nil && mbits != math.MaxUint32 && l.Type() != "veth" && l.Type() != "tuntap" {
+	virtual := l.Type() == "veth" || l.Type() == "tuntap"
+	if mbits, err := new(ethtool.EthtoolCmd).CmdGet(p.Device); err == nil && mbits != math.MaxUint32 && !virtual {
 		h.Speed = float64(mbits) * 1e6
 	}
 	qdiscs, _ := netlink.QdiscList(l)

@@ -80,7 +80,14 @@ func (h *host) add(name string, vni addr.VNI, s side) (int, error) {
 	case underlay:
 		return int(h.path.PathMTU), nil
 	case kernel:
-		t := benchhost.Tunnel{Local: h.path.Local, Remote: h.path.Remote, VNI: int(vni), MTU: int(h.path.OverlayMTU), Port: int(h.req.Open.KernelPort), FewPorts: true}
+		t := benchhost.Tunnel{
+			Local:    h.path.Local,
+			Remote:   h.path.Remote,
+			VNI:      int(vni),
+			MTU:      int(h.path.OverlayMTU),
+			Port:     int(h.req.Open.KernelPort),
+			FewPorts: true,
+		}
 		c, err := benchhost.NewContainer(t, s.prefix())
 		if err != nil {
 			return 0, err
@@ -102,12 +109,23 @@ func (h *host) add(name string, vni addr.VNI, s side) (int, error) {
 	})
 	res := h.vtep.Apply(vtep.NetworkSpec{
 		Network: vtep.Network{
-			Name: network, VNI: vni, Sandbox: true, Isolate: true, AllowNested: true, Sealed: name == encrypted, Userspace: name == userspace,
-			Subnets: []netip.Prefix{s.prefix().Masked()}, Peers: []netip.Addr{h.peer},
-			Mappings: []addr.Mapping{{VNI: vni, MAC: s.other().mac(), VTEP: h.peer, IPs: []netip.Addr{s.other().address()}}},
+			Name:        network,
+			VNI:         vni,
+			Sandbox:     true,
+			Isolate:     true,
+			AllowNested: true,
+			Sealed:      name == encrypted,
+			Userspace:   name == userspace,
+			Subnets:     []netip.Prefix{s.prefix().Masked()},
+			Peers:       []netip.Addr{h.peer},
+			Mappings:    []addr.Mapping{{VNI: vni, MAC: s.other().mac(), VTEP: h.peer, IPs: []netip.Addr{s.other().address()}}},
 		},
 		Attachments: []vtep.Attachment{{
-			ID: fmt.Sprintf("%dbench", vni), Name: "bench", NetNS: fmt.Sprintf("/proc/self/fd/%d", ns.FD()), MAC: s.mac(), Addresses: []netip.Prefix{s.prefix()},
+			ID:        fmt.Sprintf("%dbench", vni),
+			Name:      "bench",
+			NetNS:     fmt.Sprintf("/proc/self/fd/%d", ns.FD()),
+			MAC:       s.mac(),
+			Addresses: []netip.Prefix{s.prefix()},
 		}},
 	})[0]
 	if res.Attachments == nil {

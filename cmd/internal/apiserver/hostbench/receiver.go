@@ -14,7 +14,9 @@ import (
 )
 
 // Receive makes this node the receiver of a session that the node from has opened.
-func (s *Service) Receive(ctx context.Context, from *statev1.Node, stream *connect.BidiStream[peerv1.BenchRequest, peerv1.BenchResponse]) error {
+func (s *Service) Receive(
+	ctx context.Context, from *statev1.Node, stream *connect.BidiStream[peerv1.BenchRequest, peerv1.BenchResponse],
+) error {
 	first, err := stream.Receive()
 	if err != nil {
 		return err
@@ -35,7 +37,13 @@ func (s *Service) Receive(ctx context.Context, from *statev1.Node, stream *conne
 }
 
 // answer sends the description of this host, and then its CPU use during each load.
-func (s *Service) answer(ctx context.Context, from *statev1.Node, info *overlaydv1.BenchHost, requests <-chan *peerv1.BenchRequest, send func(*peerv1.BenchResponse) error) error {
+func (s *Service) answer(
+	ctx context.Context,
+	from *statev1.Node,
+	info *overlaydv1.BenchHost,
+	requests <-chan *peerv1.BenchRequest,
+	send func(*peerv1.BenchResponse) error,
+) error {
 	err := send(&peerv1.BenchResponse{Host: info})
 	for err == nil {
 		select {

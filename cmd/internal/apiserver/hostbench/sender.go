@@ -35,7 +35,9 @@ type pair struct {
 }
 
 // OpenBench implements overlayd.v1.BenchService.
-func (s *Service) OpenBench(ctx context.Context, open *overlaydv1.OpenBenchRequest, out *connect.ServerStream[overlaydv1.OpenBenchResponse]) error {
+func (s *Service) OpenBench(
+	ctx context.Context, open *overlaydv1.OpenBenchRequest, out *connect.ServerStream[overlaydv1.OpenBenchResponse],
+) error {
 	self, _ := s.cluster.Self()
 	if self == "" {
 		return api.Errorf(api.Refused, "", "this host is in no cluster: run overlayctl init or overlayctl join first")
@@ -63,7 +65,9 @@ func (s *Service) OpenBench(ctx context.Context, open *overlaydv1.OpenBenchReque
 }
 
 // lead sets up the other host and then this one, calls ready, and runs measurements until the session ends.
-func (s *Service) lead(ctx context.Context, p *pair, c peerv1connect.BenchServiceClient, ready func(*overlaydv1.BenchHost) error) (err error) {
+func (s *Service) lead(
+	ctx context.Context, p *pair, c peerv1connect.BenchServiceClient, ready func(*overlaydv1.BenchHost) error,
+) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	p.stream, err = c.Bench(ctx)

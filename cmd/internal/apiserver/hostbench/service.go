@@ -78,7 +78,8 @@ func (s *Service) hold(ctx context.Context, peer *statev1.Node, req *peerv1.Benc
 	case <-time.After(cleanupWait):
 		return api.Errorf(api.Refused, "", "a benchmark with %s is running: wait until it has ended", s.current.Load().peer.Name)
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, maxSession, fmt.Errorf("a benchmark may take %v at most: use fewer rounds or a shorter duration", maxSession))
+	tooLong := fmt.Errorf("a benchmark may take %v at most: use fewer rounds or a shorter duration", maxSession)
+	ctx, cancel := context.WithTimeoutCause(ctx, maxSession, tooLong)
 	defer cancel()
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)

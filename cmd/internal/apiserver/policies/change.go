@@ -77,9 +77,11 @@ func (s *Service) ApplyPolicies(ctx context.Context, req *overlaydv1.ApplyPolici
 	}
 	switch {
 	case n.GetIngress():
-		return nil, api.Errorf(api.Refused, "", "%s is the ingress network, on which only published ports are open: name the network of the services", n.Name)
+		return nil, api.Errorf(api.Refused, "",
+			"%s is the ingress network, on which only published ports are open: name the network of the services", n.Name)
 	case slices.ContainsFunc(endpoints, func(e *statev1.Endpoint) bool { return len(convert.Blocks(e)) > 0 }):
-		return nil, api.Errorf(api.Refused, "", "%s is a routed network, whose containers overlayd does not know by name: on Kubernetes, use a NetworkPolicy", n.Name)
+		return nil, api.Errorf(api.Refused, "",
+			"%s is a routed network, whose containers overlayd does not know by name: on Kubernetes, use a NetworkPolicy", n.Name)
 	}
 	stored, set, res := map[string]string{}, new(statev1.SetPolicies), new(overlaydv1.ApplyPoliciesResponse)
 	for _, p := range t.Policies() {
@@ -100,7 +102,8 @@ func (s *Service) ApplyPolicies(ctx context.Context, req *overlaydv1.ApplyPolici
 		set.Put = append(set.Put, &statev1.Policy{Network: file.Network, Name: p.Name, Spec: p.Spec})
 	}
 	if size := proto.Size(set); size > maxChange {
-		return nil, api.Errorf(api.Invalid, "", "the new and changed policies have %d KiB, and the limit is %d: split the file", size>>10, maxChange>>10)
+		return nil, api.Errorf(api.Invalid, "",
+			"the new and changed policies have %d KiB, and the limit is %d: split the file", size>>10, maxChange>>10)
 	}
 	if len(set.Put) > 0 {
 		res.Warnings, err = s.put(ctx, set, req.DryRun)
@@ -162,7 +165,8 @@ func (s *Service) RemovePolicies(ctx context.Context, req *overlaydv1.RemovePoli
 	}
 	switch i := slices.IndexFunc(req.Names, func(name string) bool { return missing[name] }); {
 	case i >= 0: // asking the managers would raise the cluster version
-		return nil, api.Errorf(api.NotFound, "", "network %.80q has no policy %.80q from a file: see `overlayctl policy list`", req.Network, req.Names[i])
+		return nil, api.Errorf(api.NotFound, "",
+			"network %.80q has no policy %.80q from a file: see `overlayctl policy list`", req.Network, req.Names[i])
 	case len(set.Remove) == 0 || proto.Size(set) > maxChange:
 		return nil, api.Errorf(api.Invalid, "names", "there are none, or too many for one request: give 1 to 400")
 	}

@@ -105,7 +105,12 @@ func (s *Service) denials(withholdEncrypted bool) (*peerv1.DenialsStatus, error)
 
 func sortDenials(all []*overlaydv1.Denial) {
 	slices.SortStableFunc(all, func(a, b *overlaydv1.Denial) int {
-		return cmp.Or(cmp.Compare(b.Packets, a.Packets), cmp.Compare(a.Destination, b.Destination), cmp.Compare(a.Port, b.Port), cmp.Compare(a.Source, b.Source))
+		return cmp.Or(
+			cmp.Compare(b.Packets, a.Packets),
+			cmp.Compare(a.Destination, b.Destination),
+			cmp.Compare(a.Port, b.Port),
+			cmp.Compare(a.Source, b.Source),
+		)
 	})
 }
 

@@ -137,7 +137,12 @@ func (s *Service) ask(ctx context.Context, req *peerv1.PolicyRequest) survey {
 		out.statuses[l.Node.GetId()] = status
 		for _, g := range status.Gaps {
 			out.gaps = append(out.gaps, coverage.Gap{
-				Kind: coverage.Kind(g.Kind), Network: g.Network, Policy: g.Policy, Detail: g.Detail, Containers: g.Containers, Nodes: []string{l.Node.GetName()},
+				Kind:       coverage.Kind(g.Kind),
+				Network:    g.Network,
+				Policy:     g.Policy,
+				Detail:     g.Detail,
+				Containers: g.Containers,
+				Nodes:      []string{l.Node.GetName()},
 			})
 		}
 	}
@@ -220,14 +225,22 @@ func (s *Service) doubtfulNodes(ctx context.Context, answers survey) map[string]
 	}
 	for id, status := range answers.statuses {
 		if status.Index < newest {
-			nodes[id] = &coverage.Node{Name: t.Node(id).GetName(), Kind: coverage.NotEnforced, Why: "the node has not received the last change of the policies"}
+			nodes[id] = &coverage.Node{
+				Name: t.Node(id).GetName(),
+				Kind: coverage.NotEnforced,
+				Why:  "the node has not received the last change of the policies",
+			}
 		}
 	}
 	if len(answers.silent) > 0 && t.Rules() < policyVersion {
 		versions, _ := s.Cluster.Rules(ctx) // it fails only outside a cluster
 		for _, v := range versions {
 			if v.Err == nil && v.Rules < policyVersion {
-				nodes[v.Node.Id] = &coverage.Node{Name: v.Node.Name, Kind: coverage.NotEnforced, Why: "the node runs a release before 0.4.0: upgrade it"}
+				nodes[v.Node.Id] = &coverage.Node{
+					Name: v.Node.Name,
+					Kind: coverage.NotEnforced,
+					Why:  "the node runs a release before 0.4.0: upgrade it",
+				}
 			}
 		}
 	}

@@ -100,10 +100,12 @@ func (s *Service) review(ctx context.Context, n *statev1.Network, file *policyfi
 	res.Warnings = append(res.Warnings, gapWarnings(gaps, n, proposed.policies)...)
 	if len(absent) > 0 {
 		slices.Sort(absent)
-		res.Warnings = append(res.Warnings, fmt.Sprintf("no container on network %s has these names or labels now: %s", n.Name, agent.FirstOf(slices.Compact(absent), 10)))
+		res.Warnings = append(res.Warnings, fmt.Sprintf("no container on network %s has these names or labels now: %s",
+			n.Name, agent.FirstOf(slices.Compact(absent), 10)))
 	}
 	if len(unasked) > 0 && len(testsLabels) > 0 {
-		res.Warnings = append(res.Warnings, "the matches may be incomplete, because these nodes have not reported their containers' labels: "+agent.FirstOf(unasked, 10))
+		res.Warnings = append(res.Warnings,
+			"the matches may be incomplete, because these nodes have not reported their containers' labels: "+agent.FirstOf(unasked, 10))
 	}
 }
 
@@ -155,7 +157,8 @@ func gapWarnings(gaps []coverage.Gap, n *statev1.Network, proposed []policy.Poli
 	limitsEgress := slices.ContainsFunc(proposed, func(p policy.Policy) bool { return p.Isolates[policy.Egress] })
 	hasDockerGateway := n.WayOut && n.Docker != nil
 	if limitsEgress && hasDockerGateway && !gatewayReported {
-		warnings = append(warnings, "Docker's containers reach the outside by docker_gwbridge, which no policy covers: make the network internal to close that")
+		warnings = append(warnings,
+			"Docker's containers reach the outside by docker_gwbridge, which no policy covers: make the network internal to close that")
 	}
 	return warnings
 }

@@ -59,7 +59,13 @@ func (s *Service) ListPolicies(ctx context.Context, req *overlaydv1.ListPolicies
 func describe(w *policy.World, r netpolicy.Runtime) (out []*overlaydv1.Policy) {
 	for i := 0; w != nil && i < len(w.Policies); i++ {
 		p := &w.Policies[i]
-		shown := &overlaydv1.Policy{Network: p.Group, Name: p.Name, Source: "file", Mode: policyfile.Enforce, Select: p.Selector.Text(r.All())}
+		shown := &overlaydv1.Policy{
+			Network: p.Group,
+			Name:    p.Name,
+			Source:  "file",
+			Mode:    policyfile.Enforce,
+			Select:  p.Selector.Text(r.All()),
+		}
 		if r == netpolicy.Kubernetes {
 			shown.Source = "kubernetes"
 		} else if p.Selector.ID != "" {

@@ -130,7 +130,9 @@ func (s *Service) subjectOf(r *endpoint.Record, subjects map[string]policy.Subje
 }
 
 // claimRecords removes the records of a Docker container from unclaimed, and returns their subjects.
-func (s *Service) claimRecords(c netpolicy.DockerContainer, unclaimed map[string]*endpoint.Record, subjects map[string]policy.Subject) (claimed []policy.Subject) {
+func (s *Service) claimRecords(
+	c netpolicy.DockerContainer, unclaimed map[string]*endpoint.Record, subjects map[string]policy.Subject,
+) (claimed []policy.Subject) {
 	for _, id := range slices.Sorted(maps.Keys(c.Identities)) {
 		r := unclaimed[id]
 		if r == nil {
@@ -197,7 +199,9 @@ func foreignInterfaces(own []*endpoint.Record) (foreign []string, unknown string
 	for _, l := range links {
 		a := l.Attrs()
 		leadsOut := a.NetNsID >= 0 || l.Type() == "device" && a.Flags&net.FlagLoopback == 0
-		isOwn := slices.ContainsFunc(own, func(r *endpoint.Record) bool { return r.Interface == a.Name || r.MAC == a.HardwareAddr.String() })
+		isOwn := slices.ContainsFunc(own, func(r *endpoint.Record) bool {
+			return r.Interface == a.Name || r.MAC == a.HardwareAddr.String()
+		})
 		if leadsOut && !isOwn && a.Flags&net.FlagUp != 0 {
 			foreign = append(foreign, "its interface "+a.Name+", which is not overlayd's")
 		}

@@ -22,12 +22,19 @@ func Add(ports []vtep.Published, specs []string, others []vtep.Published) (all [
 		count += parsed[i].Endpoint.Len()
 	}
 	if count > portspec.Max {
-		return nil, nil, api.Errorf(api.Refused, "publish", "the endpoint would have %d published ports, and may have at most %d: unpublish some", count, portspec.Max)
+		return nil, nil, api.Errorf(api.Refused, "publish",
+			"the endpoint would have %d published ports, and may have at most %d: unpublish some", count, portspec.Max)
 	}
 	all = slices.Grow(slices.Clone(ports), count-len(ports))
 	for i, s := range parsed {
 		for k := range s.Endpoint.Len() {
-			p := vtep.Published{UDP: s.UDP, SCTP: s.SCTP, Address: s.Address, ToPort: s.Endpoint.First + uint16(k), Ranged: s.Endpoint.Len() > 1}
+			p := vtep.Published{
+				UDP:     s.UDP,
+				SCTP:    s.SCTP,
+				Address: s.Address,
+				ToPort:  s.Endpoint.First + uint16(k),
+				Ranged:  s.Endpoint.Len() > 1,
+			}
 			if !s.Dynamic() {
 				p.Port = s.Host.First + uint16(k)
 			}

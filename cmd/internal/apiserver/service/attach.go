@@ -98,11 +98,13 @@ func (s *Service) identifyNamespace(netns string) (link.Identity, error) {
 	ns, err := s.agent.Table.Host.Identify(netns)
 	switch {
 	case errors.Is(err, link.ErrNoNamespace):
-		return ns, api.Errorf(api.NotFound, "netns", "there is no network namespace %q on this host: create it, for instance with `ip netns add`, or give its path", netns)
+		return ns, api.Errorf(api.NotFound, "netns",
+			"there is no network namespace %q on this host: create it, for instance with `ip netns add`, or give its path", netns)
 	case err != nil:
 		return ns, api.Errorf(api.Refused, "netns", "%w", err)
 	case s.agent.Table.Host.IsMistake(netns, ns):
-		return ns, api.Errorf(api.Invalid, "netns", "%s is the network namespace of the host itself: give that of the container, or /proc/1/ns/net if you mean the host", netns)
+		return ns, api.Errorf(api.Invalid, "netns",
+			"%s is the network namespace of the host itself: give that of the container, or /proc/1/ns/net if you mean the host", netns)
 	}
 	return ns, nil
 }
@@ -119,7 +121,8 @@ func (s *Service) checkAttachable(n *statev1.Network, req *overlaydv1.AddEndpoin
 		return dockerPublishes(n)
 	}
 	if !n.WayOut && !req.PublishHeld {
-		return api.Errorf(api.Refused, "publish", "network %s is internal, so it cannot publish ports: run `overlayctl network update %s --internal=false`", n.Name, n.Name)
+		return api.Errorf(api.Refused, "publish",
+			"network %s is internal, so it cannot publish ports: run `overlayctl network update %s --internal=false`", n.Name, n.Name)
 	}
 	return nil
 }
@@ -128,8 +131,14 @@ func (s *Service) checkAttachable(n *statev1.Network, req *overlaydv1.AddEndpoin
 func (s *Service) addCommand(n *statev1.Network, req *overlaydv1.AddEndpointRequest) (*statev1.AddEndpoint, error) {
 	self, _ := s.cp.Self()
 	add := &statev1.AddEndpoint{
-		Network: n.Id, Node: self, Name: req.Name, Ips: req.Ips, Aliases: req.Aliases, AllowAddresses: req.AllowAddresses, Router: req.Router,
-		AllowMacs: convert.MACs(req.AllowMacs),
+		Network:        n.Id,
+		Node:           self,
+		Name:           req.Name,
+		Ips:            req.Ips,
+		Aliases:        req.Aliases,
+		AllowAddresses: req.AllowAddresses,
+		Router:         req.Router,
+		AllowMacs:      convert.MACs(req.AllowMacs),
 	}
 	if req.Mac != "" {
 		mac, err := addr.ParseMAC(req.Mac)
@@ -168,10 +177,17 @@ type leasedEndpoint struct {
 }
 
 // attachLeased creates the interface, publishes the ports, and confirms the lease. It releases the endpoint if one of the first two fails.
-func (s *Service) attachLeased(ctx context.Context, req *overlaydv1.AddEndpointRequest, leased leasedEndpoint) (*overlaydv1.AddEndpointResponse, error) {
+func (s *Service) attachLeased(
+	ctx context.Context, req *overlaydv1.AddEndpointRequest, leased leasedEndpoint,
+) (*overlaydv1.AddEndpointResponse, error) {
 	n, e, warnings := leased.network, leased.endpoint, leased.warnings
 	got, err := s.agent.Attach(ctx, e, endpoint.Data{
-		NetNS: req.Netns, Namespace: leased.namespace, Interface: req.Interface, PortsHeld: req.PublishHeld, CNIConfig: req.CniConfig, Identity: endpoint.Identity{Labels: leased.labels},
+		NetNS:     req.Netns,
+		Namespace: leased.namespace,
+		Interface: req.Interface,
+		PortsHeld: req.PublishHeld,
+		CNIConfig: req.CniConfig,
+		Identity:  endpoint.Identity{Labels: leased.labels},
 	})
 	if err != nil {
 		return nil, errors.Join(api.Errorf(api.Refused, "netns", "attach %s to %s: %w", req.Netns, n.Name, err), s.release(e.Id))
@@ -188,7 +204,8 @@ func (s *Service) attachLeased(ctx context.Context, req *overlaydv1.AddEndpointR
 		got.Published = ports
 	}
 	if n.Docker != nil && n.WayOut {
-		warnings = append(warnings, fmt.Sprintf("Docker created network %s, so only Docker's containers have egress there: for egress, also attach the namespace to a network from `overlayctl network create`", n.Name))
+		warnings = append(warnings, fmt.Sprintf("Docker created network %s, so only Docker's containers have egress there: "+
+			"for egress, also attach the namespace to a network from `overlayctl network create`", n.Name))
 	}
 	done, err := s.confirmed(ctx, e, got)
 	if err == nil {

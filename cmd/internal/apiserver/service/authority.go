@@ -8,7 +8,9 @@ import (
 )
 
 // RotateAuthority starts a rotation of the cluster's CA.
-func (s *Service) RotateAuthority(ctx context.Context, req *overlaydv1.RotateAuthorityRequest) (*overlaydv1.RotateAuthorityResponse, error) {
+func (s *Service) RotateAuthority(
+	ctx context.Context, req *overlaydv1.RotateAuthorityRequest,
+) (*overlaydv1.RotateAuthorityResponse, error) {
 	if err := s.cp.RotateAuthority(ctx, req.SkipUnreachable); err != nil {
 		return nil, convert.APIError(err)
 	}

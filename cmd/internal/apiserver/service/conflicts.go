@@ -52,7 +52,9 @@ func (s *Service) conflicting(add *statev1.AddEndpoint) []*statev1.Endpoint {
 // returns it as the response. Otherwise the response is nil, and the caller goes on to propose add.
 //
 // An endpoint whose container is gone is removed, and add may inherit its addresses. The managers refuse any other conflict.
-func (s *Service) makeRoom(ctx context.Context, req *overlaydv1.AddEndpointRequest, add *statev1.AddEndpoint, ns link.Identity, leaderless bool) (*overlaydv1.AddEndpointResponse, error) {
+func (s *Service) makeRoom(
+	ctx context.Context, req *overlaydv1.AddEndpointRequest, add *statev1.AddEndpoint, ns link.Identity, leaderless bool,
+) (*overlaydv1.AddEndpointResponse, error) {
 	for _, e := range s.conflicting(add) {
 		sameName := req.Name != "" && e.Name == req.Name
 		sameNamespace, containerGone := s.occupies(e.Id, req.Netns, ns)
@@ -90,7 +92,9 @@ func satisfies(e *statev1.Endpoint, req *overlaydv1.AddEndpointRequest) bool {
 }
 
 // repeatAdd answers a request for an endpoint that is attached already. It applies the request's aliases, permissions and labels.
-func (s *Service) repeatAdd(ctx context.Context, req *overlaydv1.AddEndpointRequest, add *statev1.AddEndpoint, e *statev1.Endpoint, got vtep.Attached) (*overlaydv1.AddEndpointResponse, error) {
+func (s *Service) repeatAdd(
+	ctx context.Context, req *overlaydv1.AddEndpointRequest, add *statev1.AddEndpoint, e *statev1.Endpoint, got vtep.Attached,
+) (*overlaydv1.AddEndpointResponse, error) {
 	if len(req.Aliases) > 0 {
 		if err := SetAliases(ctx, s.cp, e.Id, req.Aliases); err != nil {
 			return nil, convert.APIError(err)

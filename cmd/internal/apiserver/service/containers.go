@@ -46,8 +46,14 @@ func (c Containers) Networks() ([]docker.Network, error) {
 	var out, ofSwarms []docker.Network
 	for _, n := range t.Networks() {
 		x := docker.Network{
-			ID: n.Id, Name: n.Name, Subnets: convert.Prefixes(n.Subnets), Gateways: make([]netip.Addr, len(n.Subnets)), Encrypted: n.Encrypted, Internal: !n.WayOut,
-			Unpublished: n.Docker != nil || n.Ingress, Origin: n.Docker.GetId(),
+			ID:          n.Id,
+			Name:        n.Name,
+			Subnets:     convert.Prefixes(n.Subnets),
+			Gateways:    make([]netip.Addr, len(n.Subnets)),
+			Encrypted:   n.Encrypted,
+			Internal:    !n.WayOut,
+			Unpublished: n.Docker != nil || n.Ingress,
+			Origin:      n.Docker.GetId(),
 		}
 		for i, g := range n.Gateways[:min(len(n.Gateways), len(n.Subnets))] {
 			x.Gateways[i], _ = netip.ParseAddr(g) // "" = the subnet has none
@@ -95,7 +101,12 @@ func Displace(ctx context.Context, c Containers, network string, ip netip.Addr) 
 		return nil // the container has started
 	}
 	self, _ := c.cp.Self()
-	add := &statev1.AddEndpoint{Network: network, Node: self, Ips: []string{ip.String()}, LeaseEnd: timestamppb.New(time.Now().Add(endpoint.LeaseTime))}
+	add := &statev1.AddEndpoint{
+		Network:  network,
+		Node:     self,
+		Ips:      []string{ip.String()},
+		LeaseEnd: timestamppb.New(time.Now().Add(endpoint.LeaseTime)),
+	}
 	res, err := c.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_AddEndpoint{AddEndpoint: add}})
 	if err != nil {
 		return err
@@ -139,7 +150,9 @@ func (c Containers) leaseBy(ctx context.Context, req ipam.Request, network strin
 }
 
 // lease is one attempt of Lease. leaderless says that the managers do not answer.
-func (c Containers) lease(ctx context.Context, req ipam.Request, network string, ips []netip.Addr, mac string, leaderless bool) (docker.Endpoint, error) {
+func (c Containers) lease(
+	ctx context.Context, req ipam.Request, network string, ips []netip.Addr, mac string, leaderless bool,
+) (docker.Endpoint, error) {
 	add := &statev1.AddEndpoint{Network: network, Ips: convert.Texts(ips)}
 	if mac != "" {
 		m, err := addr.ParseMAC(mac)

@@ -24,7 +24,10 @@ import (
 
 // dockerPublishes refuses a port on a network that Docker created, where hosts have no gateway interface.
 func dockerPublishes(n *statev1.Network) error {
-	return api.Errorf(api.Refused, "publish", "Docker created network %s, so only Docker can publish ports there: use `docker run -p`, or a network from `overlayctl network create`", n.Name)
+	return api.Errorf(api.Refused, "publish",
+		"Docker created network %s, so only Docker can publish ports there: "+
+			"use `docker run -p`, or a network from `overlayctl network create`",
+		n.Name)
 }
 
 // UpdateEndpoint changes the published ports, the permissions and the labels of an endpoint, either all or nothing.
@@ -77,9 +80,11 @@ func (s *Service) relabel(e *statev1.Endpoint, set, remove []string) (func() err
 	case len(set)+len(remove) == 0:
 		return func() error { return nil }, nil
 	case r == nil:
-		return nil, api.Errorf(api.Refused, "labels", "%s is not attached on this host: run this on node %s", convert.Title(e), s.cp.Tables().Node(e.Node).GetName())
+		return nil, api.Errorf(api.Refused, "labels",
+			"%s is not attached on this host: run this on node %s", convert.Title(e), s.cp.Tables().Node(e.Node).GetName())
 	case r.Handover:
-		return nil, api.Errorf(api.Refused, "labels", "%s has the labels of its Docker container: set them with `docker run --label`", convert.Title(e))
+		return nil, api.Errorf(api.Refused, "labels",
+			"%s has the labels of its Docker container: set them with `docker run --label`", convert.Title(e))
 	}
 	labels, err := netpolicy.EditLabels(r.Identity.Labels, set, remove)
 	return func() error { return s.agent.Policies.Describe(map[string]endpoint.Identity{e.Id: {Labels: labels}}) }, err
@@ -94,7 +99,8 @@ func permitted(e *statev1.Endpoint, req *overlaydv1.UpdateEndpointRequest) (*sta
 	for i, m := range req.DisallowMacs {
 		at := slices.Index(macs, m)
 		if at < 0 {
-			return nil, api.Errorf(api.NotFound, fmt.Sprintf("disallow_macs[%d]", i), "it is not allowed %s: see `overlayctl endpoint ls`", m)
+			return nil, api.Errorf(api.NotFound, fmt.Sprintf("disallow_macs[%d]", i),
+				"it is not allowed %s: see `overlayctl endpoint ls`", m)
 		}
 		macs = slices.Delete(macs, at, at+1)
 	}
@@ -102,7 +108,8 @@ func permitted(e *statev1.Endpoint, req *overlaydv1.UpdateEndpointRequest) (*sta
 	for i, p := range req.DisallowAddresses {
 		at := slices.Index(all, p)
 		if at < 0 {
-			return nil, api.Errorf(api.NotFound, fmt.Sprintf("disallow_addresses[%d]", i), "it is not allowed %s: see `overlayctl endpoint ls`", withoutLength([]string{p})[0])
+			return nil, api.Errorf(api.NotFound, fmt.Sprintf("disallow_addresses[%d]", i),
+				"it is not allowed %s: see `overlayctl endpoint ls`", withoutLength([]string{p})[0])
 		}
 		all = slices.Delete(all, at, at+1)
 	}
@@ -129,7 +136,8 @@ func (s *Service) endpointNamed(network, name string) (*statev1.Network, *statev
 		}
 	}
 	if e == nil || e.Network != n.Id {
-		return nil, nil, api.Errorf(api.NotFound, "endpoint", "network %s has no endpoint %q: see `overlayctl endpoint ls %s`", n.Name, name, n.Name)
+		return nil, nil, api.Errorf(api.NotFound, "endpoint",
+			"network %s has no endpoint %q: see `overlayctl endpoint ls %s`", n.Name, name, n.Name)
 	}
 	return n, e, nil
 }

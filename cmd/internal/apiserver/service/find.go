@@ -87,7 +87,8 @@ func containersNamed(t *state.Replica, n *statev1.Network, name string) []*state
 	})
 }
 
-// InVTEP returns the names by which the VTEP of this host knows an endpoint and its network. It is false if the endpoint is not attached here.
+// InVTEP returns the names by which the VTEP of this host knows an endpoint and its network. ok is false if the endpoint is not
+// attached here.
 func (s *Service) InVTEP(e *statev1.Endpoint) (network, id string, ok bool) {
 	if pods.Is(e) {
 		network, _, ok = s.agent.InVTEP(&statev1.Endpoint{Id: pods.HostID(e), Network: e.Network})

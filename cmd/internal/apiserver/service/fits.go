@@ -42,7 +42,8 @@ func (s *Service) fits(want uint32, encrypted bool) error {
 	if worst == nil {
 		return nil
 	}
-	return api.Errorf(api.Invalid, "mtu", "%d does not fit: %s, which leaves %d; choose at most that, or leave it out to have it derived", want, worst.path, worst.leaves)
+	return api.Errorf(api.Invalid, "mtu",
+		"%d does not fit: %s, which leaves %d; choose at most that, or leave it out to have it derived", want, worst.path, worst.leaves)
 }
 
 // maxTight limits how many paths tight lists.
@@ -59,7 +60,8 @@ func (s *Service) tight() []string {
 		case p.Problem != "" || !agent.Reachable(&p):
 			continue
 		case p.Learned == vtep.LearnedProbe && p.Settled && int(p.PathMTU) < int(p.UnderlayMTU):
-			found = fmt.Sprintf("the path to %v carries packets of %d bytes, of the %d that %s sends", cmp.Or(p.Remote, p.Peer), p.PathMTU, p.UnderlayMTU, p.Device)
+			found = fmt.Sprintf("the path to %v carries packets of %d bytes, of the %d that %s sends",
+				cmp.Or(p.Remote, p.Peer), p.PathMTU, p.UnderlayMTU, p.Device)
 		case p.UnderlayMTU < ethernet:
 			found = fmt.Sprintf("%s sends packets of at most %d bytes to %v", p.Device, p.UnderlayMTU, cmp.Or(p.Remote, p.Peer))
 		default:
@@ -87,7 +89,8 @@ func (s *Service) leaves(n *statev1.Node, configured vtep.Node, paths []vtep.Pat
 	case p.Problem != "" || !agent.Reachable(p):
 		return nil
 	case p.Learned == vtep.LearnedProbe && p.Settled:
-		return &narrow{p.OverlayMTU, fmt.Sprintf("the path to node %s at %v has a measured MTU of %d bytes", n.Name, cmp.Or(p.Remote, p.Peer), p.PathMTU)}
+		return &narrow{p.OverlayMTU, fmt.Sprintf("the path to node %s at %v has a measured MTU of %d bytes",
+			n.Name, cmp.Or(p.Remote, p.Peer), p.PathMTU)}
 	}
 	return deviceLeaves(n.Name, cmp.Or(p.Remote, p.Peer), p.Device, p.UnderlayMTU)
 }

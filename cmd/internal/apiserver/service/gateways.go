@@ -44,6 +44,8 @@ func (r *gatewayRemovals) finish(ctx context.Context, cp *controlplane.Node, net
 	if i < 0 || !asked[all[i].Id] || containers(all) > 0 {
 		return i < 0, nil
 	}
-	_, err = cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_RemoveEndpoint{RemoveEndpoint: &statev1.RemoveEndpoint{Id: all[i].Id}}})
+	_, err = cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_RemoveEndpoint{
+		RemoveEndpoint: &statev1.RemoveEndpoint{Id: all[i].Id},
+	}})
 	return err == nil, err
 }

@@ -22,7 +22,8 @@ func (s *Service) natProblem(ctx context.Context) string {
 	}
 	self, _ := s.cp.Self()
 	n := s.cp.Tables().Node(self)
-	return fmt.Sprintf("this host is behind NAT: a manager sees it as %v and cannot connect to it, so its containers may reach no other host: "+
+	return fmt.Sprintf("this host is behind NAT: a manager sees it as %v and cannot connect to it, "+
+		"so its containers may reach no other host: "+
 		"forward UDP port %d, TCP port %d, and port %d for both from that address to this host, "+
 		"and run `overlayctl node update --advertise %[1]v`; or connect the hosts by a VPN",
 		router, n.GetVxlanPort(), n.GetControlPort(), n.GetGossipPort())

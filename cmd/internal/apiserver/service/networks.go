@@ -25,9 +25,22 @@ func (s *Service) showNetworks() (out []*overlaydv1.ClusterNetwork) {
 
 func (s *Service) showNetwork(n *statev1.Network) *overlaydv1.ClusterNetwork {
 	return &overlaydv1.ClusterNetwork{
-		Id: n.Id, Name: n.Name, Vni: n.Vni, Subnets: n.Subnets, Gateways: n.Gateways, Mtu: n.Mtu, Mss: n.Mss,
-		Endpoints: containers(s.cp.Tables().Endpoints(n.Id, "")), Created: n.Created, WayOut: n.WayOut, Metadata: n.Metadata,
-		FloodRate: n.FloodRate, Encrypted: n.Encrypted, ServiceAddresses: n.ServiceAddresses, DockerName: n.Docker.GetName(), Ingress: n.Ingress,
+		Id:               n.Id,
+		Name:             n.Name,
+		Vni:              n.Vni,
+		Subnets:          n.Subnets,
+		Gateways:         n.Gateways,
+		Mtu:              n.Mtu,
+		Mss:              n.Mss,
+		Endpoints:        containers(s.cp.Tables().Endpoints(n.Id, "")),
+		Created:          n.Created,
+		WayOut:           n.WayOut,
+		Metadata:         n.Metadata,
+		FloodRate:        n.FloodRate,
+		Encrypted:        n.Encrypted,
+		ServiceAddresses: n.ServiceAddresses,
+		DockerName:       n.Docker.GetName(),
+		Ingress:          n.Ingress,
 	}
 }
 
@@ -56,7 +69,8 @@ func (s *Service) CreateNetwork(ctx context.Context, req *overlaydv1.CreateNetwo
 			return nil, api.Errorf(api.Invalid, fmt.Sprintf("subnets[%d]", i), "%q is not a prefix such as 10.42.0.0/24", t)
 		}
 		if r := s.host.RouteWithin(p); r != "" && !req.IgnoreRoutes {
-			return nil, api.Errorf(api.Exists, fmt.Sprintf("subnets[%d]", i), "%v overlaps with a route of this host, %s: choose another subnet", p, r)
+			return nil, api.Errorf(api.Exists, fmt.Sprintf("subnets[%d]", i),
+				"%v overlaps with a route of this host, %s: choose another subnet", p, r)
 		}
 	}
 	if err := s.fits(req.Mtu, req.Encrypted); err != nil {
@@ -70,7 +84,9 @@ func (s *Service) CreateNetwork(ctx context.Context, req *overlaydv1.CreateNetwo
 	var warnings []string
 	if create.WayOut && !hasNewerOptions(create) && s.cp.Tables().Rules() < egressVersion {
 		create.WayOut = false // the default must not prevent nodes from going back to their old release
-		warnings = append(warnings, fmt.Sprintf("%s has no egress, because the upgrade of the cluster is not finished: once all nodes run 0.2.0 or later, enable it with `overlayctl network update %s --internal=false`", req.Name, req.Name))
+		warnings = append(warnings, fmt.Sprintf("%s has no egress, because the upgrade of the cluster is not finished: "+
+			"once all nodes run 0.2.0 or later, "+
+			"enable it with `overlayctl network update %s --internal=false`", req.Name, req.Name))
 	}
 	res, err := s.createNetwork(ctx, create)
 	if err != nil {
@@ -79,7 +95,10 @@ func (s *Service) CreateNetwork(ctx context.Context, req *overlaydv1.CreateNetwo
 	if req.Vni != 0 {
 		warnings = append(warnings, s.vniWarnings(req.Name, req.Vni)...)
 	}
-	return &overlaydv1.CreateNetworkResponse{Network: s.showNetwork(res.Network), Warnings: slices.Concat(warnings, s.subnetWarnings(res.Network), s.tight())}, nil
+	return &overlaydv1.CreateNetworkResponse{
+		Network:  s.showNetwork(res.Network),
+		Warnings: slices.Concat(warnings, s.subnetWarnings(res.Network), s.tight()),
+	}, nil
 }
 
 // hasNewerOptions reports whether a network has an option, other than egress, that the first release lacks.
@@ -115,7 +134,9 @@ func (s *Service) UpdateNetwork(ctx context.Context, req *overlaydv1.UpdateNetwo
 }
 
 // ListClusterNetworks returns the networks of the cluster.
-func (s *Service) ListClusterNetworks(ctx context.Context, _ *overlaydv1.ListClusterNetworksRequest) (*overlaydv1.ListClusterNetworksResponse, error) {
+func (s *Service) ListClusterNetworks(
+	ctx context.Context, _ *overlaydv1.ListClusterNetworksRequest,
+) (*overlaydv1.ListClusterNetworksResponse, error) {
 	if err := s.fresh(ctx); err != nil {
 		return nil, err
 	}
@@ -143,7 +164,8 @@ func (s *Service) RemoveNetwork(ctx context.Context, req *overlaydv1.RemoveNetwo
 	if err != nil {
 		return nil, err
 	}
-	if _, err := s.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_RemoveNetwork{RemoveNetwork: &statev1.RemoveNetwork{Id: n.Id}}}); err != nil {
+	remove := &statev1.Command{Kind: &statev1.Command_RemoveNetwork{RemoveNetwork: &statev1.RemoveNetwork{Id: n.Id}}}
+	if _, err := s.cp.Propose(ctx, remove); err != nil {
 		return nil, convert.APIError(err)
 	}
 	return &overlaydv1.RemoveNetworkResponse{}, nil

@@ -179,7 +179,8 @@ func (s *Service) UpdateNode(ctx context.Context, req *overlaydv1.UpdateNodeRequ
 		u.Availability = statev1.Availability_AVAILABILITY_DRAIN
 	}
 	if self, _ := s.cp.Self(); req.Name != "" && s.cp.Tables().Node(self).GetRole() == statev1.Role_ROLE_WORKER {
-		return nil, api.Errorf(api.Refused, "name", "only managers change names: run `overlayctl node update %s --name %s` on one of them", n.Name, req.Name)
+		return nil, api.Errorf(api.Refused, "name",
+			"only managers change names: run `overlayctl node update %s --name %s` on one of them", n.Name, req.Name)
 	}
 	end := func(bool) {}
 	if len(req.Advertise) > 0 {
@@ -254,9 +255,12 @@ func (s *Service) RemoveNode(ctx context.Context, req *overlaydv1.RemoveNodeRequ
 	case shown.Status == api.NodeReady:
 		return nil, api.Errorf(api.InUse, "node", "%s is up: run `overlayctl leave` there, or use --force", n.Name)
 	case n.Role == statev1.Role_ROLE_MANAGER:
-		return nil, api.Errorf(api.InUse, "node", "%s is a manager: demote it first with `overlayctl node demote %s`, or use --force", n.Name, n.Name)
+		return nil, api.Errorf(api.InUse, "node",
+			"%s is a manager: demote it first with `overlayctl node demote %s`, or use --force", n.Name, n.Name)
 	}
-	_, err = s.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_RemoveNode{RemoveNode: &statev1.RemoveNode{Id: n.Id, Force: req.Force}}})
+	_, err = s.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_RemoveNode{
+		RemoveNode: &statev1.RemoveNode{Id: n.Id, Force: req.Force},
+	}})
 	if err != nil {
 		return nil, convert.APIError(err)
 	}

@@ -25,7 +25,8 @@ func (s *Service) vniWarnings(network string, vni uint32) []string {
 	port := s.cp.VXLANPort()
 	for _, d := range host.ForeignDevices(port) {
 		if d.VNI == vni {
-			return []string{fmt.Sprintf("%s also uses VNI %d on UDP port %d, so frames can reach the wrong network: remove %s and create it without --vni", d.Owner, vni, port, network)}
+			return []string{fmt.Sprintf("%s also uses VNI %d on UDP port %d, so frames can reach the wrong network: "+
+				"remove %s and create it without --vni", d.Owner, vni, port, network)}
 		}
 	}
 	return nil

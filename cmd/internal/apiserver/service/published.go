@@ -17,7 +17,9 @@ import (
 const portsTurn = "published ports"
 
 // publishFirst publishes the ports of a new endpoint. Its results are those of Agent.PublishForRuntime.
-func (s *Service) publishFirst(ctx context.Context, id string, req *overlaydv1.AddEndpointRequest) (own, closed []vtep.Published, err error) {
+func (s *Service) publishFirst(
+	ctx context.Context, id string, req *overlaydv1.AddEndpointRequest,
+) (own, closed []vtep.Published, err error) {
 	end, err := s.turns.take(ctx, portsTurn)
 	if err != nil {
 		return nil, nil, err
@@ -36,7 +38,9 @@ func (s *Service) publishFirst(ctx context.Context, id string, req *overlaydv1.A
 }
 
 // republish changes the published ports of an endpoint, and returns a function that reverts that.
-func (s *Service) republish(ctx context.Context, e *statev1.Endpoint, req *overlaydv1.UpdateEndpointRequest) (undo func() error, err error) {
+func (s *Service) republish(
+	ctx context.Context, e *statev1.Endpoint, req *overlaydv1.UpdateEndpointRequest,
+) (undo func() error, err error) {
 	end, err := s.turns.take(ctx, portsTurn)
 	if err != nil {
 		return nil, err
@@ -78,7 +82,8 @@ func standbyWarning(n *statev1.Network, closed []vtep.Published) string {
 	if !n.WayOut {
 		return fmt.Sprintf("network %s is internal: publishing %s waits until the container is on a network that is not", n.Name, ports)
 	}
-	return fmt.Sprintf("network %s lacks the address family: publishing %s waits until the container is on a network that has it", n.Name, ports)
+	return fmt.Sprintf("network %s lacks the address family: publishing %s waits until the container is on a network that has it",
+		n.Name, ports)
 }
 
 // publishError names the element of the request whose port could not be published. The VTEP got kept older ports first, and then one

@@ -128,7 +128,8 @@ func (s *Service) joined(ctx context.Context) (cluster string, self *overlaydv1.
 	id, cluster := s.cp.Self()
 	n := s.cp.Tables().Node(id)
 	if n == nil {
-		return "", nil, api.Errorf(api.Unavailable, "", "this node has not learned of itself from the managers yet: see `overlayctl cluster status`")
+		return "", nil, api.Errorf(api.Unavailable, "",
+			"this node has not learned of itself from the managers yet: see `overlayctl cluster status`")
 	}
 	return cluster, s.show(n, controlplane.RaftStatus{}), convert.APIError(s.agent.CatchUp(ctx))
 }
@@ -215,7 +216,10 @@ func (s *Service) mayLeave(ctx context.Context, self string, req *overlaydv1.Lea
 	if isManager {
 		reachable, quorum := s.countAlive(managers), len(managers)/2+1
 		if reachable < quorum {
-			return api.Errorf(api.Refused, "", "of the %s that would be left, only %d can be reached, and changes need %d: repair or remove the others first; besides, %s", count(len(managers), "manager"), reachable, quorum, text)
+			return api.Errorf(api.Refused, "",
+				"of the %s that would be left, only %d can be reached, and changes need %d: "+
+					"repair or remove the others first; besides, %s",
+				count(len(managers), "manager"), reachable, quorum, text)
 		}
 	}
 	return api.Errorf(api.InUse, "", "%s, or use --force to remove %s", text, them)
@@ -225,7 +229,8 @@ func (s *Service) mayLeave(ctx context.Context, self string, req *overlaydv1.Lea
 func lastManagerError(workers []string, endpoints int) error {
 	text := "this is the last manager: if it leaves, the cluster is lost, with its networks, authority and tokens"
 	if len(workers) > 0 {
-		text += fmt.Sprintf(", for %s too: promote another node first, for example with `overlayctl node promote %s`", count(len(workers), "other node"), slices.Min(workers))
+		text += fmt.Sprintf(", for %s too: promote another node first, for example with `overlayctl node promote %s`",
+			count(len(workers), "other node"), slices.Min(workers))
 	}
 	if endpoints > 0 {
 		text += fmt.Sprintf("; this node also has %s", count(endpoints, "endpoint"))
@@ -266,7 +271,12 @@ func (s *Service) mayAbandon(ctx context.Context, self string, managers int) err
 	if work >= need {
 		return nil
 	}
-	return api.Errorf(api.Refused, "", "of the %s that would be left, %d can be reached, and changes need %d: without this one the cluster stands still, and if the others are lost for good, so are its networks, authority and tokens. Repair the others first, or make this one the only manager with `overlayctl cluster recover`. To give all of that up, save it with `overlayctl backup FILE` and use --destroy-cluster", count(voters, "manager"), work, need)
+	return api.Errorf(api.Refused, "",
+		"of the %s that would be left, %d can be reached, and changes need %d: "+
+			"without this one the cluster stands still, and if the others are lost for good, so are its networks, authority and tokens. "+
+			"Repair the others first, or make this one the only manager with `overlayctl cluster recover`. "+
+			"To give all of that up, save it with `overlayctl backup FILE` and use --destroy-cluster",
+		count(voters, "manager"), work, need)
 }
 
 // count formats a count with its noun.

@@ -60,12 +60,17 @@ func showService(t *state.Replica, n *statev1.Network, s *catalog.Service) *over
 	if s.PreferLocal {
 		out.PreferLocal = new(true)
 	}
+	protocols := map[uint32]string{unix.IPPROTO_TCP: "tcp", unix.IPPROTO_UDP: "udp"}
 	for _, p := range s.Ports {
-		out.Published = append(out.Published, fmt.Sprintf("%d:%d/%s", p.Published, p.Target, map[uint32]string{unix.IPPROTO_TCP: "tcp", unix.IPPROTO_UDP: "udp"}[p.Protocol]))
+		out.Published = append(out.Published, fmt.Sprintf("%d:%d/%s", p.Published, p.Target, protocols[p.Protocol]))
 	}
 	for _, r := range s.Replicas {
 		out.Replicas = append(out.Replicas, &overlaydv1.Replica{
-			Endpoint: r.Id, Name: convert.Title(r.Endpoint), Node: t.Node(r.Node).GetName(), Ips: slices.Clone(r.Ips), Status: r.Status.String(),
+			Endpoint: r.Id,
+			Name:     convert.Title(r.Endpoint),
+			Node:     t.Node(r.Node).GetName(),
+			Ips:      slices.Clone(r.Ips),
+			Status:   r.Status.String(),
 		})
 	}
 	slices.SortFunc(out.Replicas, func(a, b *overlaydv1.Replica) int { return cmp.Compare(a.Name, b.Name) })

@@ -18,7 +18,9 @@ import (
 )
 
 // GetClusterStatus returns what this node knows of the cluster's health.
-func (s *Service) GetClusterStatus(ctx context.Context, _ *overlaydv1.GetClusterStatusRequest) (*overlaydv1.GetClusterStatusResponse, error) {
+func (s *Service) GetClusterStatus(
+	ctx context.Context, _ *overlaydv1.GetClusterStatusRequest,
+) (*overlaydv1.GetClusterStatusResponse, error) {
 	st, findings, err := s.examine(ctx)
 	if err != nil {
 		return nil, err
@@ -163,7 +165,12 @@ func (l *findingList) addRaft(st *overlaydv1.ClusterStatus, troubled []troubledM
 		l.add(cause.ClusterNoRaftLog, nil)
 	case voters.total == 0: // the voters are unknown
 	case !st.Quorum && voters.reached < needed:
-		l.add(cause.ClusterNoQuorum, cause.Args{"reached": voters.reached, "voters": voters.total, "needed": needed, "unheard": voters.unheard})
+		l.add(cause.ClusterNoQuorum, cause.Args{
+			"reached": voters.reached,
+			"voters":  voters.total,
+			"needed":  needed,
+			"unheard": voters.unheard,
+		})
 	case !st.Quorum:
 		l.add(cause.ClusterNoLeader, nil)
 	case voters.total == 2 && len(st.Managers) == 2:

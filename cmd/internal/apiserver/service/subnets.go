@@ -46,7 +46,8 @@ func (s *Service) createNetwork(ctx context.Context, create *statev1.CreateNetwo
 		}
 		subnet, ok := hostaddr.Choose(append(s.clusterAddresses(), taken...))
 		if !ok {
-			return nil, api.Errorf(api.Refused, "subnets", "every default subnet overlaps with a route of this host or with a network: choose one with --subnet")
+			return nil, api.Errorf(api.Refused, "subnets",
+				"every default subnet overlaps with a route of this host or with a network: choose one with --subnet")
 		}
 		c := proto.CloneOf(create)
 		c.Subnets = []string{subnet.String()}
@@ -113,7 +114,8 @@ func (s *Service) subnetWarnings(n *statev1.Network) (out []string) {
 func servesOnNetwork(t *state.Replica, n *statev1.Network, a netip.Addr) bool {
 	return slices.ContainsFunc(t.Endpoints(n.Id, ""), func(e *statev1.Endpoint) bool {
 		return convert.Contains(convert.Prefixes(e.AllowAddresses), a) ||
-			slices.Contains(e.Ips, a.String()) && slices.ContainsFunc(e.Ips, func(ip string) bool { return slices.Equal(ipam.MACFor(n.Id, ip), e.Mac) })
+			slices.Contains(e.Ips, a.String()) &&
+				slices.ContainsFunc(e.Ips, func(ip string) bool { return slices.Equal(ipam.MACFor(n.Id, ip), e.Mac) })
 	})
 }
 
@@ -125,7 +127,9 @@ func (s *Service) checkDisjoint(n *statev1.Network, netns string) error {
 			continue
 		}
 		if o := s.cp.Tables().Network(r.Network); n != nil && o != nil && convert.IPv4Subnet(o).Overlaps(convert.IPv4Subnet(n)) {
-			return api.Errorf(api.Refused, "network", "the subnet %v of network %s overlaps with network %s, so a container cannot be on both: create one of them again with another --subnet (in a stack file: ipam.config)",
+			return api.Errorf(api.Refused, "network",
+				"the subnet %v of network %s overlaps with network %s, so a container cannot be on both: "+
+					"create one of them again with another --subnet (in a stack file: ipam.config)",
 				convert.IPv4Subnet(o), cmp.Or(o.Docker.GetName(), o.Name), cmp.Or(n.Docker.GetName(), n.Name))
 		}
 	}

@@ -99,7 +99,9 @@ func (s *Service) setUnderlay(n *statev1.Node, list []string) error {
 		return err
 	}
 	if p.choice.Derived && !was.Derived {
-		err = api.Errorf(api.Refused, "underlay", "no interface of this host has %s, which it advertises: add --advertise with another address, or with auto", strings.Join(stated, " or "))
+		err = api.Errorf(api.Refused, "underlay",
+			"no interface of this host has %s, which it advertises: add --advertise with another address, or with auto",
+			strings.Join(stated, " or "))
 	} else {
 		err = p.begin()
 	}
