@@ -72,7 +72,6 @@ func (s *store) pendingSince() time.Time {
 // and until the disk has recovered.
 func (s *session) watchDisk(ctx context.Context) {
 	var again <-chan time.Time
-	log := s.r.cfg.Log
 	for {
 		began := s.store.watch.began
 		if again != nil {
@@ -92,23 +91,33 @@ func (s *session) watchDisk(ctx context.Context) {
 		if !s.store.watch.calm(started, now) {
 			again = time.After(max(s.r.cfg.Disk.Window/20, time.Millisecond))
 		}
-		if s.trans.muted.Swap(hangs) != hangs {
-			if hangs {
-				log.Error("disk write stalled; this manager pauses so that the others can continue",
-					"file", s.store.path, "after", s.r.cfg.Disk.Window)
-			} else {
-				log.Info("the disk works again", "file", s.store.path)
-			}
+		s.muteWhile(hangs)
+		if slow && !hangs && s.isLeader() && s.hasOtherVoters() {
+			s.handOverForSlowDisk(ctx)
 		}
-		if !slow || hangs || !s.isLeader() || !s.hasOtherVoters() {
-			continue
-		}
-		log.Warn("disk writes are too slow for a leader; handing leadership over",
-			"file", s.store.path, "limit", s.r.cfg.Disk.Limit, "for", s.r.cfg.Disk.Window)
-		bounded, cancel := context.WithTimeout(ctx, 2*s.r.cfg.Timing.Election)
-		if err := s.transfer(bounded); err != nil {
-			log.Warn("cannot hand leadership over", "error", err)
-		}
-		cancel()
+	}
+}
+
+// muteWhile stops or resumes this node's heartbeats, and logs a change.
+func (s *session) muteWhile(hangs bool) {
+	log := s.r.cfg.Log
+	wasMuted := s.trans.muted.Swap(hangs)
+	switch {
+	case hangs && !wasMuted:
+		log.Error("disk write stalled; this manager pauses so that the others can continue",
+			"file", s.store.path, "after", s.r.cfg.Disk.Window)
+	case !hangs && wasMuted:
+		log.Info("the disk works again", "file", s.store.path)
+	}
+}
+
+func (s *session) handOverForSlowDisk(ctx context.Context) {
+	log := s.r.cfg.Log
+	log.Warn("disk writes are too slow for a leader; handing leadership over",
+		"file", s.store.path, "limit", s.r.cfg.Disk.Limit, "for", s.r.cfg.Disk.Window)
+	bounded, cancel := context.WithTimeout(ctx, 2*s.r.cfg.Timing.Election)
+	defer cancel()
+	if err := s.transfer(bounded); err != nil {
+		log.Warn("cannot hand leadership over", "error", err)
 	}
 }

@@ -74,12 +74,7 @@ func recoverAlone(dir string, self Server, fsm FSM) (err error) {
 		return err
 	}
 	if lost != nil {
-		why := lost.Error()
-		if d, ok := errors.AsType[*DamagedError](lost); ok {
-			why = d.What
-		}
-		cfg.Log.Warn("part of the log could not be read and is lost", "file", path, "why", why, "kept", path+damagedSuffix)
-		if err := os.Rename(path, path+damagedSuffix); err != nil && !errors.Is(err, os.ErrNotExist) {
+		if err := keepDamagedLog(path, lost, cfg.Log); err != nil {
 			return err
 		}
 	}
@@ -89,6 +84,19 @@ func recoverAlone(dir string, self Server, fsm FSM) (err error) {
 		return err
 	}
 	return syncDir(dir)
+}
+
+// keepDamagedLog renames a log of which a part could not be read, so that the recovered log does not overwrite it.
+func keepDamagedLog(path string, lost error, log *slog.Logger) error {
+	why := lost.Error()
+	if d, ok := errors.AsType[*DamagedError](lost); ok {
+		why = d.What
+	}
+	log.Warn("part of the log could not be read and is lost", "file", path, "why", why, "kept", path+damagedSuffix)
+	if err := os.Rename(path, path+damagedSuffix); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	return nil
 }
 
 // lockExisting locks raft.db, if it exists.

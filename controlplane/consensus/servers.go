@@ -206,12 +206,13 @@ func (s *session) autopilot(ctx context.Context) {
 }
 
 // promote promotes at most one eligible non-voter and reports whether any non-voters exist.
-func (s *session) promote(ctx context.Context, term uint64, since map[string]time.Time) (any bool) {
+// since records when each non-voter began to keep up with the log.
+func (s *session) promote(ctx context.Context, term uint64, since map[string]time.Time) (hasNonVoters bool) {
 	cfg := &s.r.cfg
 	wanted := func(id string) bool { return cfg.WantVoter == nil || cfg.WantVoter(id) }
 	now := time.Now()
 	for _, x := range s.servers() {
-		any = any || !x.Voter
+		hasNonVoters = hasNonVoters || !x.Voter
 		keepsUp := s.inContact(x.ID, term) && s.trans.of(x.ID, term).match+maxBehind >= s.raft.LastIndex()
 		if x.Voter || !keepsUp || s.trans.of(x.ID, term).match == 0 {
 			delete(since, x.ID)
@@ -226,19 +227,25 @@ func (s *session) promote(ctx context.Context, term uint64, since map[string]tim
 		if !s.answersAgain(ctx, x.ID, term) || !wanted(x.ID) { // it may have been demoted meanwhile
 			return true
 		}
-		bounded, cancel := context.WithTimeout(ctx, cfg.Timing.rpcTimeout())
-		err := s.await(bounded, func() error {
-			return s.raft.AddVoter(raft.ServerID(x.ID), raft.ServerAddress(x.Address), 0, enqueueTimeout(bounded)).Error()
-		})
-		cancel()
-		if err != nil {
-			cfg.Log.Warn("cannot promote a manager yet", "id", x.ID, "error", err)
-		} else {
-			cfg.Log.Info("a manager has a vote now", "id", x.ID)
-		}
+		s.giveVote(ctx, x)
 		return true // one at a time, because each promotion changes the quorum
 	}
-	return any
+	return hasNonVoters
+}
+
+// giveVote makes a server a voter, and logs the result.
+func (s *session) giveVote(ctx context.Context, x Server) {
+	cfg := &s.r.cfg
+	bounded, cancel := context.WithTimeout(ctx, cfg.Timing.rpcTimeout())
+	err := s.await(bounded, func() error {
+		return s.raft.AddVoter(raft.ServerID(x.ID), raft.ServerAddress(x.Address), 0, enqueueTimeout(bounded)).Error()
+	})
+	cancel()
+	if err != nil {
+		cfg.Log.Warn("cannot promote a manager yet", "id", x.ID, "error", err)
+	} else {
+		cfg.Log.Info("a manager has a vote now", "id", x.ID)
+	}
 }
 
 // answersAgain waits for a server's next response. Its last one may be seconds old, and a sole voter that promotes a lost server has no

@@ -102,26 +102,39 @@ func (r *Raft) openStore() (*store, *snapshots, error) {
 		watch:   &diskWatch{limit: r.cfg.Disk.Limit, window: r.cfg.Disk.Window, began: loop.NewSignal()},
 		covered: sn.newest.Load,
 	}
-	for _, readOnly := range []bool{true, false} {
-		if readOnly && empty {
-			continue
-		}
-		if err := st.guard("open", func() (err error) { st.db, err = r.openDB(path, readOnly); return err }); err != nil {
+	if !empty {
+		if err := r.verifyReadOnly(st, sn); err != nil {
 			return nil, nil, err
 		}
-		if !readOnly && !empty {
-			break // its content was checked
-		}
+	}
+	if err := r.openGuarded(st, false); err != nil {
+		return nil, nil, err
+	}
+	if empty { // only opening it for writing has created its buckets
 		if err := checkContent(st, sn, r.cfg.Log); err != nil {
 			return nil, nil, errors.Join(err, st.close())
 		}
-		if readOnly {
-			if err := st.guard("close", st.db.Close); err != nil {
-				return nil, nil, err
-			}
-		}
 	}
 	return st, sn, nil
+}
+
+// verifyReadOnly checks the content of an existing database and of the snapshots, and closes the database again.
+func (r *Raft) verifyReadOnly(st *store, sn *snapshots) error {
+	if err := r.openGuarded(st, true); err != nil {
+		return err
+	}
+	if err := checkContent(st, sn, r.cfg.Log); err != nil {
+		return errors.Join(err, st.close())
+	}
+	return st.guard("close", st.db.Close)
+}
+
+// openGuarded opens the database of a store under the store's guard.
+func (r *Raft) openGuarded(st *store, readOnly bool) error {
+	return st.guard("open", func() (err error) {
+		st.db, err = r.openDB(st.path, readOnly)
+		return err
+	})
 }
 
 // openSession opens the stores and starts hashicorp/raft.

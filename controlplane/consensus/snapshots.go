@@ -252,18 +252,7 @@ func checkContent(st *store, sn *snapshots, log *slog.Logger) error {
 	if err != nil {
 		return err
 	}
-	var base uint64 // index of the newest good snapshot
-	var need found  // the newest corrupt snapshot above base
-	for _, f := range all {
-		if f.err == nil {
-			base = max(base, f.index)
-		}
-	}
-	for _, f := range all {
-		if f.err != nil && f.index > max(base, need.index) {
-			need = f
-		}
-	}
+	base, need := newestSnapshots(all)
 	last, err := checkEntries(st, base)
 	if err != nil {
 		if need.err != nil {
@@ -286,6 +275,21 @@ func checkContent(st *store, sn *snapshots, log *slog.Logger) error {
 	sn.noteNewest(base)
 	st.last.Store(last)
 	return nil
+}
+
+// newestSnapshots returns the index of the newest good snapshot. need is the newest corrupt one above that index, if there is one.
+func newestSnapshots(all []found) (base uint64, need found) {
+	for _, f := range all {
+		if f.err == nil {
+			base = max(base, f.index)
+		}
+	}
+	for _, f := range all {
+		if f.err != nil && f.index > max(base, need.index) {
+			need = f
+		}
+	}
+	return base, need
 }
 
 // checkEntries verifies all entries and returns the last index. There must be no gap after base, the index of a
