@@ -134,27 +134,37 @@ func checkRemotes(field string, list []string) error {
 	}
 	for i, s := range list {
 		one := element(field, i)
-		host, port, err := net.SplitHostPort(s)
-		if bare := strings.TrimSuffix(strings.TrimPrefix(s, "["), "]"); err != nil && (hostPattern.MatchString(bare) || isAddr(bare)) {
-			host, port, err = bare, "7789", nil // default control port
-		}
-		if err != nil || len(s) > maxHost+len(":65535") {
-			return invalid(one, "%s is not host:port; write it as in 192.0.2.1:7789 or [2001:db8::1]:7789", show(s))
-		}
-		// ParseUint rejects a sign.
-		if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
-			return invalid(one, "%s has no port from 1 to 65535; write it as in 192.0.2.1:7789", show(s))
-		}
-		if a, err := netip.ParseAddr(host); err == nil {
-			if a.IsUnspecified() || a.IsMulticast() {
-				return invalid(one, "%v is not the address of a host; give a manager's address", a)
-			}
-		} else if len(host) > maxHost || !hostPattern.MatchString(host) {
-			return invalid(one, "%s has neither an IP address nor a host name before its port; write it as in 192.0.2.1:7789", show(s))
+		if err := checkRemote(one, s); err != nil {
+			return err
 		}
 		if err := notTwice(one, list[:i], s); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+// checkRemote validates an IP address or a host name, with an optional port.
+func checkRemote(field, s string) error {
+	host, port, err := net.SplitHostPort(s)
+	if bare := strings.TrimSuffix(strings.TrimPrefix(s, "["), "]"); err != nil && (hostPattern.MatchString(bare) || isAddr(bare)) {
+		host, port, err = bare, "7789", nil // default control port
+	}
+	if err != nil || len(s) > maxHost+len(":65535") {
+		return invalid(field, "%s is not host:port; write it as in 192.0.2.1:7789 or [2001:db8::1]:7789", show(s))
+	}
+	// ParseUint rejects a sign.
+	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
+		return invalid(field, "%s has no port from 1 to 65535; write it as in 192.0.2.1:7789", show(s))
+	}
+	if a, err := netip.ParseAddr(host); err == nil {
+		if a.IsUnspecified() || a.IsMulticast() {
+			return invalid(field, "%v is not the address of a host; give a manager's address", a)
+		}
+		return nil
+	}
+	if len(host) > maxHost || !hostPattern.MatchString(host) {
+		return invalid(field, "%s has neither an IP address nor a host name before its port; write it as in 192.0.2.1:7789", show(s))
 	}
 	return nil
 }
@@ -212,10 +222,8 @@ func checkSubnets(field string, list []string) ([]netip.Prefix, error) {
 		if p.Addr().BitLen()-p.Bits() < 2 {
 			return nil, invalid(one, "%v has no room for two hosts; choose at most /%d", p, p.Addr().BitLen()-2)
 		}
-		for _, bad := range notUnicast {
-			if p.Overlaps(bad) {
-				return nil, invalid(one, "%v overlaps the reserved range %v; choose another one", p, bad)
-			}
+		if err := checkUnicast(one, p); err != nil {
+			return nil, err
 		}
 		for _, q := range out {
 			if q.Addr().Is4() == p.Addr().Is4() {
@@ -226,6 +234,16 @@ func checkSubnets(field string, list []string) ([]netip.Prefix, error) {
 		list[i] = p.String()
 	}
 	return out, nil
+}
+
+// checkUnicast refuses a prefix that overlaps a reserved range.
+func checkUnicast(field string, p netip.Prefix) error {
+	for _, bad := range notUnicast {
+		if p.Overlaps(bad) {
+			return invalid(field, "%v overlaps the reserved range %v; choose another one", p, bad)
+		}
+	}
+	return nil
 }
 
 // checkGateways returns one gateway per subnet, with "" for none. It returns nil for an empty list.
@@ -300,10 +318,8 @@ func checkAllowed(field string, list []string) error {
 		if p != p.Masked() {
 			return invalid(one, "%v has host bits set; write %v", p, p.Masked())
 		}
-		for _, bad := range notUnicast {
-			if p.Overlaps(bad) {
-				return invalid(one, "%v overlaps the reserved range %v; choose another one", p, bad)
-			}
+		if err := checkUnicast(one, p); err != nil {
+			return err
 		}
 		list[i] = p.String()
 		if err := notTwice(one, list[:i], list[i]); err != nil {

@@ -78,18 +78,8 @@ func (s *stream) next() error {
 
 func (s *stream) readRecord() error {
 	if s.read == 0 {
-		if _, err := io.ReadFull(s.Conn, s.peer[:]); err != nil {
-			return err // io.EOF if nothing came at all
-		}
-		want := kindDialled
-		if s.dialled {
-			want = kindAccepted
-		}
-		if s.peer[0] != want {
-			return errMalformed
-		}
-		if [8]byte(s.peer[1:headerLen]) != s.t.cluster {
-			return errCluster
+		if err := s.readPeerHeader(); err != nil {
+			return err
 		}
 	}
 	var length [4]byte
@@ -108,6 +98,34 @@ func (s *stream) readRecord() error {
 	if _, err := io.ReadFull(s.Conn, record); err != nil {
 		return unexpected(err)
 	}
+	if err := s.openRecord(record, length); err != nil {
+		return err
+	}
+	s.read++
+	s.t.count.streamBytesReceived.Add(uint64(len(length)) + uint64(n))
+	return nil
+}
+
+// readPeerHeader reads the header that precedes the first record, and checks its direction and cluster.
+func (s *stream) readPeerHeader() error {
+	if _, err := io.ReadFull(s.Conn, s.peer[:]); err != nil {
+		return err // io.EOF if nothing came at all
+	}
+	want := kindDialled
+	if s.dialled {
+		want = kindAccepted
+	}
+	if s.peer[0] != want {
+		return errMalformed
+	}
+	if [8]byte(s.peer[1:headerLen]) != s.t.cluster {
+		return errCluster
+	}
+	return nil
+}
+
+// openRecord decrypts a record into s.plain. The first record selects the key for the rest of the stream.
+func (s *stream) openRecord(record []byte, length [4]byte) error {
 	nonce := nonceOf(s.peer, s.read)
 	aad := s.authenticated(s.peer, s.own, s.dialled, length)
 	if s.opener != nil {
@@ -117,14 +135,15 @@ func (s *stream) readRecord() error {
 			return errKey
 		}
 		s.plain = plain
-	} else if err := s.openFirst(record, nonce, aad); err != nil {
+		return nil
+	}
+	if err := s.openFirst(record, nonce, aad); err != nil {
 		return err
-	} else if !streamStart(s.plain) {
+	}
+	if !streamStart(s.plain) {
 		s.plain = nil
 		return fmt.Errorf("%w: it begins with an unexpected message", errMalformed)
 	}
-	s.read++
-	s.t.count.streamBytesReceived.Add(uint64(len(length)) + uint64(n))
 	return nil
 }
 

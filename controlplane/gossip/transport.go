@@ -128,33 +128,38 @@ func (t *transport) takePackets() {
 	for {
 		select {
 		case p := <-t.inner.PacketCh():
-			plain, err := t.keys.Load().openPacket(t.cluster, p.Buf)
-			if err != nil {
-				t.count.reject(err)
-				continue
-			}
-			if id := beaconSender(plain); id != "" && t.beacon != nil {
-				t.beacon(id, parse(p.From.String()).Addr())
-				continue
-			}
-			ps := parts(plain)
-			if slices.ContainsFunc(ps, func(p []byte) bool { return !packetPart(p) }) {
-				t.count.reject(errMalformed)
-				continue
-			}
-			t.routes.note(p.From)
-			t.count.packetsReceived.Add(1)
-			t.count.bytesReceived.Add(uint64(len(p.Buf)))
-			for _, part := range ps {
-				t.got(part)
-			}
-			select {
-			case t.packets <- &memberlist.Packet{Buf: plain, From: p.From, Timestamp: p.Timestamp}:
-			case <-t.done:
-			}
+			t.takePacket(p)
 		case <-t.done:
 			return
 		}
+	}
+}
+
+// takePacket decrypts and checks a packet. It passes a beacon to its handler, and any other valid packet to memberlist.
+func (t *transport) takePacket(p *memberlist.Packet) {
+	plain, err := t.keys.Load().openPacket(t.cluster, p.Buf)
+	if err != nil {
+		t.count.reject(err)
+		return
+	}
+	if id := beaconSender(plain); id != "" && t.beacon != nil {
+		t.beacon(id, parse(p.From.String()).Addr())
+		return
+	}
+	ps := parts(plain)
+	if slices.ContainsFunc(ps, func(p []byte) bool { return !packetPart(p) }) {
+		t.count.reject(errMalformed)
+		return
+	}
+	t.routes.note(p.From)
+	t.count.packetsReceived.Add(1)
+	t.count.bytesReceived.Add(uint64(len(p.Buf)))
+	for _, part := range ps {
+		t.got(part)
+	}
+	select {
+	case t.packets <- &memberlist.Packet{Buf: plain, From: p.From, Timestamp: p.Timestamp}:
+	case <-t.done:
 	}
 }
 

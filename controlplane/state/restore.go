@@ -259,25 +259,9 @@ func (x *restored) add(m *statev1.Snapshot, place int) error {
 		x.secrets = mergeSecrets(nil, part.Secrets, part.Secrets.Index)
 		return nil
 	case *statev1.Snapshot_Node:
-		n, bad := parseNode(part.Node)
-		if bad == nil {
-			bad = x.nodeConflict(n)
-		}
-		if bad != nil {
-			return bad.under("node").err()
-		}
-		x.putNode(n)
-		return x.ordered("node", n.id, n.msg.Index)
+		return x.restoreNode(part.Node)
 	case *statev1.Snapshot_Network:
-		n, bad := parseNetwork(part.Network)
-		if bad == nil {
-			bad = x.networkConflict(n)
-		}
-		if bad != nil {
-			return bad.under("network").err()
-		}
-		x.putNetwork(n)
-		return x.ordered("network", n.id, n.msg.Index)
+		return x.restoreNetwork(part.Network)
 	case *statev1.Snapshot_Pool:
 		if x.alloc == nil || idOrZero(part.Pool.GetNetwork()) != x.lastID {
 			return errors.New("pool.network: it does not match the preceding network")
@@ -285,21 +269,49 @@ func (x *restored) add(m *statev1.Snapshot, place int) error {
 		x.pools++
 		return x.alloc.restorePool(part.Pool).under("pool").err()
 	case *statev1.Snapshot_Endpoint:
-		e, bad := parseEndpoint(part.Endpoint)
-		if bad == nil {
-			bad = x.whole(e)
-		}
-		if bad != nil {
-			return bad.under("endpoint").err()
-		}
-		x.putEndpoint(e)
-		return x.ordered("endpoint", e.id, e.index)
+		return x.restoreEndpoint(part.Endpoint)
 	case *statev1.Snapshot_Policy:
 		return x.restorePolicy(part.Policy).under("policy").err()
 	case *statev1.Snapshot_Request:
 		return x.requests.restore(part.Request).under("request").err()
 	}
 	return fmt.Errorf("unknown kind at place %d", place)
+}
+
+func (x *restored) restoreNode(m *statev1.Node) error {
+	n, bad := parseNode(m)
+	if bad == nil {
+		bad = x.nodeConflict(n)
+	}
+	if bad != nil {
+		return bad.under("node").err()
+	}
+	x.putNode(n)
+	return x.ordered("node", n.id, n.msg.Index)
+}
+
+func (x *restored) restoreNetwork(m *statev1.Network) error {
+	n, bad := parseNetwork(m)
+	if bad == nil {
+		bad = x.networkConflict(n)
+	}
+	if bad != nil {
+		return bad.under("network").err()
+	}
+	x.putNetwork(n)
+	return x.ordered("network", n.id, n.msg.Index)
+}
+
+func (x *restored) restoreEndpoint(m *statev1.Endpoint) error {
+	e, bad := parseEndpoint(m)
+	if bad == nil {
+		bad = x.whole(e)
+	}
+	if bad != nil {
+		return bad.under("endpoint").err()
+	}
+	x.putEndpoint(e)
+	return x.ordered("endpoint", e.id, e.index)
 }
 
 func (x *restored) addHeader(h *statev1.SnapshotHeader) error {

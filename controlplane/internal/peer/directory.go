@@ -233,12 +233,7 @@ func (d *Directory) Managers() []Manager {
 		}
 	}
 	if len(out) == 0 {
-		for _, m := range d.Saved() {
-			// One address per manager is enough: AddressesOf finds the rest.
-			if m.ID != d.Self.ID && !slices.ContainsFunc(out, func(o Manager) bool { return o.ID == m.ID }) {
-				out = append(out, m)
-			}
-		}
+		out = d.savedManagers()
 	}
 	alive := d.Alive()
 	if !slices.ContainsFunc(out, func(m Manager) bool { return alive[m.ID] }) {
@@ -253,6 +248,17 @@ func (d *Directory) Managers() []Manager {
 		}
 		return 0
 	})
+}
+
+// savedManagers returns the other managers that this node has saved, each once.
+func (d *Directory) savedManagers() (out []Manager) {
+	for _, m := range d.Saved() {
+		// One address per manager is enough: AddressesOf finds the rest.
+		if m.ID != d.Self.ID && !slices.ContainsFunc(out, func(o Manager) bool { return o.ID == m.ID }) {
+			out = append(out, m)
+		}
+	}
+	return out
 }
 
 // ManagerAddresses returns all addresses of Managers.
