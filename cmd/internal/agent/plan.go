@@ -122,14 +122,7 @@ func planRemote(spec *vtep.NetworkSpec, v *view, n *network) {
 	add := func(e *statev1.Endpoint) bool {
 		peer, remote := peers[e.GetNode()]
 		if remote {
-			ips := convert.Addrs(e.Ips)
-			if mesh.ipv6 && len(ips) > 0 {
-				ips = append(ips, convert.MeshAddress6(n.Network, ips[0]))
-			}
-			spec.Mappings = append(spec.Mappings, addr.Mapping{
-				VNI: spec.VNI, MAC: addr.MAC(e.Mac), VTEP: peer, IPs: ips,
-				Permit: convert.Permit(e.Router || e.Host && mesh.clientAddress, e.AllowAddresses, convert.MACTexts(e.AllowMacs)),
-			})
+			spec.Mappings = append(spec.Mappings, remoteMapping(spec.VNI, n, mesh, e, peer))
 		}
 		return remote
 	}
@@ -141,9 +134,25 @@ func planRemote(spec *vtep.NetworkSpec, v *view, n *network) {
 	}
 	for id, old := range n.before {
 		e := n.endpoints[id]
-		if mapped := add(e); old != nil && old.Node != v.self && !(mapped && slices.Equal(old.Mac, e.Mac)) {
+		mapped := add(e)
+		wasRemote := old != nil && old.Node != v.self
+		overwritten := mapped && slices.Equal(old.GetMac(), e.Mac)
+		if wasRemote && !overwritten {
 			spec.Unmapped = append(spec.Unmapped, addr.MAC(old.Mac))
 		}
+	}
+}
+
+// remoteMapping returns the mapping of an endpoint behind a peer.
+func remoteMapping(vni addr.VNI, n *network, mesh meshOptions, e *statev1.Endpoint, peer netip.Addr) addr.Mapping {
+	ips := convert.Addrs(e.Ips)
+	if mesh.ipv6 && len(ips) > 0 {
+		ips = append(ips, convert.MeshAddress6(n.Network, ips[0]))
+	}
+	router := e.Router || e.Host && mesh.clientAddress // such a host forwards packets with its clients' source addresses
+	return addr.Mapping{
+		VNI: vni, MAC: addr.MAC(e.Mac), VTEP: peer, IPs: ips,
+		Permit: convert.Permit(router, e.AllowAddresses, convert.MACTexts(e.AllowMacs)),
 	}
 }
 

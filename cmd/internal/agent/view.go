@@ -70,15 +70,7 @@ func (v *view) apply(u controlplane.Update) {
 	defer func() { v.running = true }()
 	clear(v.deleted)
 	if u.Reset {
-		v.markAll()
-		clear(v.nodes)
-		for id := range v.of {
-			v.setEndpoint(id, nil)
-		}
-		for _, n := range v.networks {
-			n.Network = nil
-		}
-		v.policies = netpolicy.Stored{}
+		v.reset()
 	}
 	policies := false
 	for _, d := range u.Deltas {
@@ -109,6 +101,19 @@ func (v *view) apply(u controlplane.Update) {
 	if policies {
 		v.markNetworks()
 	}
+}
+
+// reset forgets the cluster's state, and marks everything for the next pass.
+func (v *view) reset() {
+	v.markAll()
+	clear(v.nodes)
+	for id := range v.of {
+		v.setEndpoint(id, nil)
+	}
+	for _, n := range v.networks {
+		n.Network = nil
+	}
+	v.policies = netpolicy.Stored{}
 }
 
 // protects reports whether a delta that is not applied yet may add a protection, or remove a member.

@@ -63,13 +63,7 @@ func LogMessages(t *testing.T) map[string][]string {
 		if _, err := config.Check(path, fset, files, &s.Info); err != nil {
 			t.Fatal(err)
 		}
-		for _, pass := range []func(ast.Node){s.findAssignments, s.findMessages} {
-			for _, file := range files {
-				for n := range ast.Preorder(file) {
-					pass(n)
-				}
-			}
-		}
+		s.scan(files)
 	}
 	delete(messages, "")
 	delete(messages, variable) // passed through from a library or a health.Check
@@ -92,6 +86,17 @@ func (s *source) object(e ast.Expr) types.Object {
 		return s.ObjectOf(e.Sel)
 	}
 	return nil
+}
+
+// scan adds the messages of a package. It finds all assignments first, because a message may come from a variable.
+func (s *source) scan(files []*ast.File) {
+	for _, pass := range []func(ast.Node){s.findAssignments, s.findMessages} {
+		for _, file := range files {
+			for n := range ast.Preorder(file) {
+				pass(n)
+			}
+		}
+	}
 }
 
 // findAssignments records assignments, arguments, and the keys in a range over a map literal.

@@ -95,15 +95,7 @@ func Candidates(host Host, advertise, remotes []string) ([]netip.Addr, controlpl
 // unroutable, as on a renumbered host without a default route, it uses the routes to the managers, and then any
 // address on the allowed underlay.
 func renewed(host Host, c controlplane.Choice, now, managers []netip.Addr) ([]netip.Addr, error) {
-	own, err := sources(host, c.Toward)
-	for _, m := range append([]netip.Addr{{}}, managers...) { // try the default route first
-		if err == nil {
-			break
-		}
-		if found, e := sources(host, m); e == nil {
-			own, err = found, nil
-		}
-	}
+	own, err := routedSources(host, c.Toward, managers)
 	var out []netip.Addr
 	add := func(list []netip.Addr, is func(netip.Addr) bool) {
 		for _, a := range list {
@@ -136,6 +128,21 @@ func renewed(host Host, c controlplane.Choice, now, managers []netip.Addr) ([]ne
 	}
 	add(c.Stated, netip.Addr.IsValid)
 	return out, nil
+}
+
+// routedSources returns the source addresses of the first route that exists: that to toward, the default route, or one to a manager.
+// The error is that of the route to toward.
+func routedSources(host Host, toward netip.Addr, managers []netip.Addr) ([]netip.Addr, error) {
+	own, firstErr := sources(host, toward)
+	if firstErr == nil {
+		return own, nil
+	}
+	for _, to := range append([]netip.Addr{{}}, managers...) { // the zero address selects the default route
+		if found, err := sources(host, to); err == nil {
+			return found, nil
+		}
+	}
+	return nil, firstErr
 }
 
 // wanted returns the addresses that a node should have; now are its present ones.

@@ -48,9 +48,18 @@ func (t *Table) Load(member bool, index uint64, log *slog.Logger) (current bool)
 			"file", t.file.path, "error", fileErr, "interfaces", len(survivors))
 		t.file.behind = true
 	}
+	anyRebuilt := t.adoptSurvivors(survivors, unproven, fileErr == nil, index, log)
+	return current && !anyRebuilt
+}
+
+// adoptSurvivors gives a record to each interface of the previous daemon, and reports whether it had to rebuild one from the kernel.
+// A record in unproven is restored only if its interface has survived. t.mu is held.
+func (t *Table) adoptSurvivors(
+	survivors []link.Survivor, unproven map[string]*Record, fileRead bool, index uint64, log *slog.Logger,
+) (anyRebuilt bool) {
 	for _, s := range survivors {
 		r := t.records[s.ID]
-		if r == nil && fileErr == nil {
+		if r == nil && fileRead {
 			log.Info("found the interface of an endpoint that was not in the list of attached ones", "endpoint", s.ID, "netns", s.NetNS)
 		}
 		switch {
@@ -59,8 +68,8 @@ func (t *Table) Load(member bool, index uint64, log *slog.Logger) (current bool)
 			t.restore(unproven[s.ID])
 			continue
 		default:
-			r, current = rebuilt(s), false
-			if fileErr == nil { // the replica on disk may be as old as the file
+			r, anyRebuilt = rebuilt(s), true
+			if fileRead { // the replica on disk may be as old as the file
 				r.Registration, r.Index = Unlisted, index+1
 			}
 		}
@@ -69,7 +78,7 @@ func (t *Table) Load(member bool, index uint64, log *slog.Logger) (current bool)
 		}
 		t.set(r.ID, r)
 	}
-	return current
+	return anyRebuilt
 }
 
 // restore adds a stored record.

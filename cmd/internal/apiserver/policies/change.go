@@ -83,24 +83,8 @@ func (s *Service) ApplyPolicies(ctx context.Context, req *overlaydv1.ApplyPolici
 		return nil, api.Errorf(api.Refused, "",
 			"%s is a routed network, whose containers overlayd does not know by name: on Kubernetes, use a NetworkPolicy", n.Name)
 	}
-	stored, set, res := map[string]string{}, new(statev1.SetPolicies), new(overlaydv1.ApplyPoliciesResponse)
-	for _, p := range t.Policies() {
-		if p.Network == file.Network {
-			stored[p.Name] = p.Spec
-		}
-	}
-	for _, p := range file.Policies {
-		change := &overlaydv1.PolicyChange{Network: file.Network, Name: p.Name, Action: "unchanged"}
-		res.Changes = append(res.Changes, change)
-		if stored[p.Name] == p.Spec {
-			continue
-		}
-		change.Action = "replaced"
-		if stored[p.Name] == "" {
-			change.Action = "created"
-		}
-		set.Put = append(set.Put, &statev1.Policy{Network: file.Network, Name: p.Name, Spec: p.Spec})
-	}
+	set, changes := diffPolicies(t.Policies(), file)
+	res := &overlaydv1.ApplyPoliciesResponse{Changes: changes}
 	if size := proto.Size(set); size > maxChange {
 		return nil, api.Errorf(api.Invalid, "",
 			"the new and changed policies have %d KiB, and the limit is %d: split the file", size>>10, maxChange>>10)
@@ -118,6 +102,30 @@ func (s *Service) ApplyPolicies(ctx context.Context, req *overlaydv1.ApplyPolici
 	}
 	s.review(ctx, n, file, res)
 	return res, nil
+}
+
+// diffPolicies returns the command that stores the new and changed policies of a file, and one change for each policy of the file.
+func diffPolicies(current []*statev1.Policy, file *policyfile.File) (set *statev1.SetPolicies, changes []*overlaydv1.PolicyChange) {
+	stored := map[string]string{} // specs by name
+	for _, p := range current {
+		if p.Network == file.Network {
+			stored[p.Name] = p.Spec
+		}
+	}
+	set = new(statev1.SetPolicies)
+	for _, p := range file.Policies {
+		change := &overlaydv1.PolicyChange{Network: file.Network, Name: p.Name, Action: "unchanged"}
+		changes = append(changes, change)
+		if stored[p.Name] == p.Spec {
+			continue
+		}
+		change.Action = "replaced"
+		if stored[p.Name] == "" {
+			change.Action = "created"
+		}
+		set.Put = append(set.Put, &statev1.Policy{Network: file.Network, Name: p.Name, Spec: p.Spec})
+	}
+	return set, changes
 }
 
 // put stores policies. It warns if that raises the cluster version, in the response, which overlayctl 0.4.0 prints too.

@@ -57,39 +57,46 @@ func (s *Service) ListPolicies(ctx context.Context, req *overlaydv1.ListPolicies
 
 // describe lists the policies of a world, which may be nil.
 func describe(w *policy.World, r netpolicy.Runtime) (out []*overlaydv1.Policy) {
-	for i := 0; w != nil && i < len(w.Policies); i++ {
-		p := &w.Policies[i]
-		shown := &overlaydv1.Policy{
-			Network: p.Group,
-			Name:    p.Name,
-			Source:  "file",
-			Mode:    policyfile.Enforce,
-			Select:  p.Selector.Text(r.All()),
-		}
-		if r == netpolicy.Kubernetes {
-			shown.Source = "kubernetes"
-		} else if p.Selector.ID != "" {
-			shown.Source = "label"
-		}
-		if p.Audit {
-			shown.Mode = policyfile.Audit
-		}
-		for k := range w.Subjects {
-			if p.Selects(&w.Subjects[k]) {
-				shown.Selected++
-			}
-		}
-		for d, texts := range []*[]string{policy.Ingress: &shown.Ingress, policy.Egress: &shown.Egress} {
-			if p.Isolates[d] {
-				shown.Isolates = append(shown.Isolates, policy.Direction(d).String())
-				for _, rule := range p.Rules[d] {
-					*texts = append(*texts, rule.Text(r.All()))
-				}
-			}
-		}
-		out = append(out, shown)
+	if w == nil {
+		return nil
+	}
+	for i := range w.Policies {
+		out = append(out, describePolicy(w, &w.Policies[i], r))
 	}
 	return out
+}
+
+// describePolicy converts a policy for the API, with the number of subjects that it selects.
+func describePolicy(w *policy.World, p *policy.Policy, r netpolicy.Runtime) *overlaydv1.Policy {
+	shown := &overlaydv1.Policy{
+		Network: p.Group,
+		Name:    p.Name,
+		Source:  "file",
+		Mode:    policyfile.Enforce,
+		Select:  p.Selector.Text(r.All()),
+	}
+	if r == netpolicy.Kubernetes {
+		shown.Source = "kubernetes"
+	} else if p.Selector.ID != "" {
+		shown.Source = "label"
+	}
+	if p.Audit {
+		shown.Mode = policyfile.Audit
+	}
+	for k := range w.Subjects {
+		if p.Selects(&w.Subjects[k]) {
+			shown.Selected++
+		}
+	}
+	for d, texts := range []*[]string{policy.Ingress: &shown.Ingress, policy.Egress: &shown.Egress} {
+		if p.Isolates[d] {
+			shown.Isolates = append(shown.Isolates, policy.Direction(d).String())
+			for _, rule := range p.Rules[d] {
+				*texts = append(*texts, rule.Text(r.All()))
+			}
+		}
+	}
+	return shown
 }
 
 // ExplainContainer returns the step of `overlayctl explain`, or nil.

@@ -171,6 +171,13 @@ func (s *Service) UpdateNode(ctx context.Context, req *overlaydv1.UpdateNodeRequ
 			return &overlaydv1.UpdateNodeResponse{Node: s.show(n, s.raft(ctx, raftTime))}, nil
 		}
 	}
+	return s.proposeNodeUpdate(ctx, n, req)
+}
+
+// proposeNodeUpdate sends a change of a node to the managers. This host uses new addresses at once, and reverts them if that fails.
+func (s *Service) proposeNodeUpdate(
+	ctx context.Context, n *statev1.Node, req *overlaydv1.UpdateNodeRequest,
+) (*overlaydv1.UpdateNodeResponse, error) {
 	u := &statev1.UpdateNode{Id: n.Id, Role: roleOf(req.Role), Name: req.Name}
 	switch req.Availability {
 	case api.AvailabilityActive:
@@ -184,6 +191,7 @@ func (s *Service) UpdateNode(ctx context.Context, req *overlaydv1.UpdateNodeRequ
 	}
 	end := func(bool) {}
 	if len(req.Advertise) > 0 {
+		var err error
 		end, err = s.readdress(u, n.Name, req)
 		if err != nil {
 			return nil, err

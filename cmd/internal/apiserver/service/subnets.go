@@ -78,24 +78,31 @@ func (s *Service) hiddenServers(networks ...*statev1.Network) (out []*overlaydv1
 		return nil
 	}
 	self, _ := s.cp.Self()
-	t, servers := s.cp.Tables(), host.Servers()
+	servers := host.Servers()
 	for _, n := range networks {
-		if !n.WayOut && !n.Encrypted || n.Docker != nil { // the host has no route for it
-			continue
+		hostHasRoute := (n.WayOut || n.Encrypted) && n.Docker == nil
+		if hostHasRoute {
+			out = append(out, s.hiddenBy(n, servers, self)...)
 		}
-		for _, text := range n.Subnets {
-			subnet, _ := netip.ParsePrefix(text) // the managers have checked it
-			for _, x := range servers {
-				if !subnet.Contains(x.Address) || servesOnNetwork(t, n, x.Address) {
-					continue
-				}
-				id := cause.ClusterSubnetHidesServerUnused
-				if n.Encrypted || slices.ContainsFunc(t.Endpoints(n.Id, self), (*statev1.Endpoint).GetHost) {
-					id = cause.ClusterSubnetHidesServer
-				}
-				args := cause.Args{"subnet": subnet, "network": n.Name, "address": x.Address, "role": x.Role, "encrypted": n.Encrypted}
-				out = append(out, id.With(args).Finding())
+	}
+	return out
+}
+
+// hiddenBy returns a finding for each server in a subnet of n, unless it runs on that network.
+func (s *Service) hiddenBy(n *statev1.Network, servers []hostaddr.Server, self string) (out []*overlaydv1.Finding) {
+	t := s.cp.Tables()
+	for _, text := range n.Subnets {
+		subnet, _ := netip.ParsePrefix(text) // the managers have checked it
+		for _, x := range servers {
+			if !subnet.Contains(x.Address) || servesOnNetwork(t, n, x.Address) {
+				continue
 			}
+			id := cause.ClusterSubnetHidesServerUnused
+			if n.Encrypted || slices.ContainsFunc(t.Endpoints(n.Id, self), (*statev1.Endpoint).GetHost) {
+				id = cause.ClusterSubnetHidesServer
+			}
+			args := cause.Args{"subnet": subnet, "network": n.Name, "address": x.Address, "role": x.Role, "encrypted": n.Encrypted}
+			out = append(out, id.With(args).Finding())
 		}
 	}
 	return out
