@@ -24,7 +24,7 @@ type nodes struct {
 	keys   *keyexchange.Exchange
 	health *health.Tracker
 
-	set       map[string]vtep.Node // by ID
+	set       map[string]vtep.Node // the nodes that were passed to the VTEP, by ID
 	stale     []netip.Addr         // identifying addresses that may be obsolete
 	probeKeys [][]byte
 	self      netip.Addr // this node's identifying address

@@ -48,7 +48,7 @@ type Policies struct {
 	expect    bool
 	activated func()
 	networks  map[string]*policed // by ID; only those with policies and containers of this host
-	due       loop.Signal         // a network has traits
+	due       loop.Signal         // notified when there are traits to send to the managers
 
 	// unconfirmed means that the state from the disk may be older than the kernel's, and that no manager has answered yet.
 	unconfirmed bool
@@ -58,7 +58,7 @@ type Policies struct {
 // policed is a network as of its last pass.
 type policed struct {
 	world  *policy.World
-	traits map[string]*statev1.Traits // that the managers lack
+	traits map[string]*statev1.Traits // the traits that the managers do not have yet, by endpoint ID
 }
 
 func newPolicies(a *Agent) *Policies {

@@ -27,8 +27,8 @@ type view struct {
 	ipv4Only bool         // the kernel has no IPv6
 	nodes    map[string]*statev1.Node
 	networks map[string]*network
-	of       map[string]*network // by the ID of an endpoint
-	changes  []catalog.Change    // of the last update
+	of       map[string]*network // the network of each endpoint, by the endpoint's ID
+	changes  []catalog.Change    // the endpoints that the last update has changed
 	patch    announce.Patch      // what the hosts have announced; the other fields do not include it
 
 	policies netpolicy.Stored
@@ -46,13 +46,13 @@ type view struct {
 type network struct {
 	*statev1.Network                                         // nil if it is gone
 	endpoints        map[string]*statev1.Endpoint            // by ID
-	on               map[string]map[string]*statev1.Endpoint // by the ID of the node, then by ID
+	on               map[string]map[string]*statev1.Endpoint // the same endpoints by node ID, then by endpoint ID
 
 	// before holds the previous version of each endpoint that changed since the last pass, so a pass can skip the rest,
 	// which may number 100,000. It is nil if the VTEP needs all mappings.
 	before   map[string]*statev1.Endpoint
 	labelled int         // how many endpoints state a policy of their own
-	options  meshOptions // of the last pass
+	options  meshOptions // the options that the last pass used
 	applied  string      // its name in the VTEP; "" if not applied
 }
 

@@ -57,7 +57,7 @@ type Addresses struct {
 	log     *slog.Logger
 
 	found []netip.Addr        // new addresses at the last check
-	moved []netip.Addr        // last passed to the control plane
+	moved []netip.Addr        // the addresses that were last passed to the control plane
 	had   map[netip.Addr]bool // true: assigned to this host; false: lost, and the loss was logged
 }
 

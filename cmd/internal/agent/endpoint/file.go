@@ -89,7 +89,7 @@ type file struct {
 
 	copy       string            // path; "" = there is none
 	copyBehind bool              // entries differs from the copy
-	revisions  map[string]uint64 // of entries, by ID
+	revisions  map[string]uint64 // the revision of each entry, by ID
 }
 
 // read returns the records. An error other than fs.ErrNotExist means that the file is damaged.

@@ -19,7 +19,7 @@ import (
 // Host finds the network namespaces of this host.
 type Host struct {
 	Home uint64 // ID of the host's own network namespace
-	Boot string // differs after a reboot
+	Boot string // the ID of the current boot
 
 	Identify  func(nameOrPath string) (link.Identity, error) // the error wraps link.ErrNoNamespace if there is none
 	Find      func(link.Identity) (path string)

@@ -24,9 +24,9 @@ type Record struct {
 	EndedAt time.Time // when this process found the container gone
 
 	found    string                     // alternative path to the namespace, if NetNS is no longer valid
-	seen     *statev1.Endpoint          // from which Data was last updated
+	seen     *statev1.Endpoint          // the replica's endpoint from which Data was last updated
 	extra    map[string]json.RawMessage // keys of a later release
-	revision uint64                     // in the file from which it was read
+	revision uint64                     // the record's revision in the file from which it was read
 }
 
 // Data is enough to attach an endpoint, and to register it again, without the managers. The JSON keys are a stored format.

@@ -50,7 +50,7 @@ type Allocator struct {
 	health *health.Tracker
 	log    *slog.Logger
 
-	silence     atomic.Pointer[time.Time] // until when the managers get only recheckTime; nil = they have answered
+	silence     atomic.Pointer[time.Time] // requests wait only recheckTime until this time; nil once the managers answer
 	lastGateway atomic.Value              // ID of the gateway interface that was last found, which saves a scan for the next container
 
 	mu     sync.Mutex

@@ -21,7 +21,7 @@ type Usage struct {
 	Size, Free uint64
 	Allowed    uint64 // addresses that are not free only because endpoints may use them (--allow-address), or that are in blocks
 	Gateways   uint64 // addresses of the hosts' gateway interfaces for egress
-	Containers int    // endpoints that are no routed hosts
+	Containers int    // the number of endpoints, without routed hosts
 	// Blocks and FreeBlocks count the blocks for the hosts of a routed network. Both are 0 on other networks.
 	Blocks, FreeBlocks uint64
 }

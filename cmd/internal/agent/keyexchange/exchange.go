@@ -74,7 +74,7 @@ type keyPeer struct {
 	due     time.Time // time of the next request; zero = none
 	retry   loop.Backoff
 	problem string    // why the last request failed, or ""
-	since   time.Time // of the problem
+	since   time.Time // when the problem began
 }
 
 // New returns an Exchange without a VTEP.

@@ -51,7 +51,7 @@ func (l *link) tunnelKind() string {
 type device struct {
 	link
 	index, master int
-	down          bool // or without a carrier
+	down          bool // the interface is down or has no carrier
 }
 
 // host is a snapshot of the interfaces, with access to the routes.

@@ -16,7 +16,7 @@ import (
 // store keeps the record in underlay.json, and in a copy that lasts until a reboot. The copy stands in for a file that is missing,
 // damaged or older.
 type store struct {
-	file, copy string // the second may be ""
+	file, copy string // the paths of the record and of its optional copy
 
 	content  []byte // the last record, without a revision; nil = none
 	revision uint64

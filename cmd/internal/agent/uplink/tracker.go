@@ -79,8 +79,8 @@ type Tracker struct {
 	recorded bool // this process has had a record
 	pins     pins
 	scope    *route.Scope
-	devices  []*device    // of the last snapshot
-	nodes    []netip.Addr // membership.others at that time
+	devices  []*device    // the host's interfaces at the last refresh
+	nodes    []netip.Addr // the first address of each other node at the last refresh
 }
 
 // New loads the record. Call Refresh before any traffic is sent, and then Run.

@@ -41,7 +41,7 @@ func (s side) other() side          { return senderSide + receiverSide - s }
 type host struct {
 	vtep VTEP
 	req  *peerv1.BenchRequest
-	peer netip.Addr // names the other host
+	peer netip.Addr // the identifying address of the other host
 
 	path       vtep.PathStatus
 	info       *overlaydv1.BenchHost

@@ -119,7 +119,7 @@ func (s *Service) Status(ctx context.Context, req *peerv1.PolicyRequest) *peerv1
 type survey struct {
 	gaps     []coverage.Gap
 	statuses map[string]*peerv1.PolicyStatus // by the ID of the node
-	silent   []controlplane.Listing          // the nodes without one
+	silent   []controlplane.Listing          // the nodes that have sent no status
 }
 
 // ask collects the status of all nodes.
