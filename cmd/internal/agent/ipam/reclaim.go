@@ -175,7 +175,7 @@ func (a *Allocator) Release(ctx context.Context, network string, prefixes []neti
 			continue
 		}
 		gateway = gateway || e.Host
-		err := a.deleteIdle(ctx, e)
+		err := a.retireIfSpare(e)
 		if errors.Is(err, endpoint.ErrTaken) {
 			return controlplane.Refusal{
 				Kind: statev1.Error_KIND_EXISTS,
@@ -184,6 +184,9 @@ func (a *Allocator) Release(ctx context.Context, network string, prefixes []neti
 			}
 		}
 		if err != nil {
+			return err
+		}
+		if err := a.Delete(ctx, e.Id); err != nil {
 			return err
 		}
 	}
@@ -196,15 +199,13 @@ func (a *Allocator) Release(ctx context.Context, network string, prefixes []neti
 	return nil
 }
 
-// deleteIdle deletes a gateway interface or a spare endpoint. It returns endpoint.ErrTaken if a container has taken the spare one.
-func (a *Allocator) deleteIdle(ctx context.Context, e *statev1.Endpoint) error {
-	if e.Spare {
-		a.table.Locate(e.Id)
-		if err := a.table.Retire(e); err != nil {
-			return err
-		}
+// retireIfSpare keeps containers from taking a spare endpoint. It returns endpoint.ErrTaken if one has it already.
+func (a *Allocator) retireIfSpare(e *statev1.Endpoint) error {
+	if !e.Spare {
+		return nil
 	}
-	return a.Delete(ctx, e.Id)
+	a.table.Locate(e.Id)
+	return a.table.Retire(e)
 }
 
 // leftToOthers returns the prefixes of a network that this host does not use for now.
