@@ -7,6 +7,7 @@
 //	plan.go        has the snapshot, the changes and plan, whose rules are in:
 //	  services.go    addresses, ports and replicas of a Swarm's services
 //	  labels.go      their options
+//	  leftovers.go   endpoints of containers that the Swarm no longer wants
 //	  listen.go      keeps ports closed where a label says so
 //	  containers.go  names, health and ingress interfaces of this host's containers
 //	  identity.go    what network policy needs to know of them

@@ -11,13 +11,12 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/overlayd/overlayd/cmd/internal/agent/endpoint"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/discovery/catalog"
 	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
 	"github.com/overlayd/overlayd/cmd/internal/docker/inventory"
 	"github.com/overlayd/overlayd/cmd/internal/docker/published"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
 	"github.com/overlayd/overlayd/internal/policy/policyfile"
 )
@@ -32,12 +31,6 @@ import (
 const (
 	// handoverTime is how long the last backends of a service wait for the host of a running successor to report it.
 	handoverTime = 5 * time.Second
-	// unknownTime is how long a task that was never listed keeps its endpoint. A Swarm leader that is cut off answers with old
-	// lists until it steps down.
-	unknownTime = time.Minute
-	// confirmTime is how long the lists must lack a container before it loses its endpoint. A restarted manager answers while it
-	// replays its log, and the only manager of a Swarm may even be its leader by then.
-	confirmTime = 5 * time.Second
 	// mostDraining is how many draining tasks a record holds.
 	mostDraining = 1024
 )
@@ -95,61 +88,119 @@ func describe(x *inventory.Container, services []string, stored *statev1.Contain
 
 // planServices compares the cluster's records and replicas with a Swarm's services and tasks.
 func planServices(s *snapshot, c *changes) {
-	w := s.swarm
-	have, replicas := map[key]*statev1.Endpoint{}, map[key][]*statev1.Endpoint{}
-	for _, e := range w.endpoints {
-		if e.Service != nil {
-			have[key{e.Network, e.Service.Name}] = e
-		}
-		for _, name := range e.Container.GetServices() {
-			replicas[key{e.Network, name}] = append(replicas[key{e.Network, name}], e)
-		}
-	}
-	// A record without running tasks may be from this Swarm's predecessor.
-	foreign := func(k key) bool {
-		owner := have[k].GetService().GetSwarm()
-		return owner != "" && owner != w.id && slices.ContainsFunc(replicas[k], func(e *statev1.Endpoint) bool {
-			return e.Container.Task != "" && w.tasks[e.Container.Task].ID == "" && !w.dead[e.Node]
-		})
-	}
-	want, covered := w.keepFormerPorts(wantedRecords(s, c), replicas), map[string]bool{}
+	p := newServicePlanner(s, c)
+	want := s.swarm.keepFormerPorts(wantedRecords(s, c), p.replicas)
 	for _, set := range want {
-		k := key{set.Network, set.Service.Name}
-		old, taken := have[k], foreign(k)
-		delete(have, k)
-		if taken {
-			c.conflicts.add(servicesCheck, "service "+k.name, errors.New("another Swarm runs a service of this name on the same network: rename one"))
-			continue
-		}
-		stored := old.GetService().GetDraining()
-		if slices.Contains(stored, convert.PortsClosed) {
-			if w.services == nil {
-				continue // only the labels can open its ports
-			}
-			stored = nil
-		}
-		draining := w.draining(stored, replicas[k])
-		set.Service.Draining = draining[:min(len(draining), mostDraining)]
-		for _, e := range replicas[k] {
-			covered[e.Id] = !slices.Contains(draining[len(set.Service.Draining):], e.Container.Task)
-		}
-		deferOptions(s, c, set)
-		switch {
-		case proto.Equal(set.Service, old.GetService()) && convert.Subset(set.Ips, old.GetIps()):
-		case convert.ListenOf(set.Service) != nil: // it races with the first task
-			c.services = slices.Insert(c.services, 0, set)
-		default:
-			c.services = append(c.services, set)
-		}
+		p.planRecord(set)
 	}
-	for _, e := range w.endpoints {
-		k, owner := key{e.Network, e.Service.GetName()}, e.Service.GetSwarm()
-		if have[k] != nil && (owner == w.id || owner != "" && !foreign(k) && takesPort(want, e.Service.Ports)) {
+	for _, e := range s.swarm.endpoints {
+		if p.obsolete(e, want) {
 			c.evict = append(c.evict, e)
 		}
 	}
-	if w.allTasks {
-		planLeftovers(s, c, covered)
+	if s.swarm.allTasks {
+		planLeftovers(s, c, p.covered)
+	}
+}
+
+// servicePlanner holds the state of one call of planServices.
+type servicePlanner struct {
+	*snapshot
+	changes   *changes
+	unmatched map[key]*statev1.Endpoint // the stored records; planRecord takes out those that the Swarm wants
+	replicas  map[key][]*statev1.Endpoint
+	covered   map[string]bool // IDs of the replicas that a record can drain
+}
+
+func newServicePlanner(s *snapshot, c *changes) *servicePlanner {
+	p := &servicePlanner{
+		snapshot:  s,
+		changes:   c,
+		unmatched: map[key]*statev1.Endpoint{},
+		replicas:  map[key][]*statev1.Endpoint{},
+		covered:   map[string]bool{},
+	}
+	for _, e := range s.swarm.endpoints {
+		if e.Service != nil {
+			p.unmatched[key{e.Network, e.Service.Name}] = e
+		}
+		for _, name := range e.Container.GetServices() {
+			k := key{e.Network, name}
+			p.replicas[k] = append(p.replicas[k], e)
+		}
+	}
+	return p
+}
+
+// planRecord adds the draining tasks to a wanted record, and plans to store it if the cluster has a different one.
+func (p *servicePlanner) planRecord(set *statev1.SetService) {
+	c := p.changes
+	k := key{set.Network, set.Service.Name}
+	old := p.unmatched[k]
+	delete(p.unmatched, k)
+	if p.usedByOtherSwarm(old) {
+		err := errors.New("another Swarm runs a service of this name on the same network: rename one")
+		c.conflicts.add(servicesCheck, "service "+k.name, err)
+		return
+	}
+
+	wasDraining := old.GetService().GetDraining()
+	if slices.Contains(wasDraining, convert.PortsClosed) {
+		if p.swarm.services == nil {
+			return // only the service's labels can open its ports, and this pass has not read them
+		}
+		wasDraining = nil
+	}
+	draining := p.swarm.draining(wasDraining, p.replicas[k])
+	fit := min(len(draining), mostDraining)
+	set.Service.Draining = draining[:fit]
+	overflow := draining[fit:]
+	for _, e := range p.replicas[k] {
+		p.covered[e.Id] = !slices.Contains(overflow, e.Container.Task)
+	}
+	deferOptions(p.snapshot, c, set)
+
+	unchanged := proto.Equal(set.Service, old.GetService()) && convert.Subset(set.Ips, old.GetIps())
+	if unchanged {
+		return
+	}
+	if convert.ListenOf(set.Service) != nil {
+		// A record that restricts its ports goes first, because it races with the service's first task.
+		c.services = slices.Insert(c.services, 0, set)
+		return
+	}
+	c.services = append(c.services, set)
+}
+
+// usedByOtherSwarm reports whether another Swarm owns a record and still has a task for it on a live node. A record without such
+// a task may be from this Swarm's predecessor. record may be nil.
+func (p *servicePlanner) usedByOtherSwarm(record *statev1.Endpoint) bool {
+	owner := record.GetService().GetSwarm()
+	if owner == "" || owner == p.swarm.id {
+		return false
+	}
+	for _, e := range p.replicas[key{record.Network, record.Service.Name}] {
+		foreignTask := e.Container.Task != "" && p.swarm.tasks[e.Container.Task].ID == ""
+		if foreignTask && !p.swarm.dead[e.Node] {
+			return true
+		}
+	}
+	return false
+}
+
+// obsolete reports whether e is the record of a service and must be deleted. planRecord must have seen all wanted records.
+func (p *servicePlanner) obsolete(e *statev1.Endpoint, want []*statev1.SetService) bool {
+	record := p.unmatched[key{e.Network, e.Service.GetName()}]
+	if record == nil {
+		return false // e is no record, or the Swarm wants it
+	}
+	switch e.Service.GetSwarm() {
+	case p.swarm.id:
+		return true
+	case "": // no Swarm has created it
+		return false
+	default: // another Swarm's record stays, unless it is abandoned and blocks a port
+		return !p.usedByOtherSwarm(record) && takesPort(want, e.Service.Ports)
 	}
 }
 
@@ -206,21 +257,14 @@ func wantedRecords(s *snapshot, c *changes) (out []*statev1.SetService) {
 // draining returns the tasks among some replicas that get no new connections, sorted. old is the stored list. It stays while it
 // is right about all replicas, so the end of a task costs no write.
 func (w *swarmState) draining(old []string, replicas []*statev1.Endpoint) (out []string) {
-	served := slices.ContainsFunc(replicas, func(e *statev1.Endpoint) bool { return !e.Container.Unready && w.tasks[e.Container.Task].Wanted() })
+	hasBackend := slices.ContainsFunc(replicas, func(e *statev1.Endpoint) bool {
+		return !e.Container.Unready && w.tasks[e.Container.Task].Wanted()
+	})
 	changed := false
 	for _, e := range replicas {
 		id := e.Container.Task
-		t, listed := w.tasks[id]
 		_, was := slices.BinarySearch(old, id)
-		drains := was
-		switch {
-		case id == "", !listed && !w.allTasks:
-		case t.Wanted():
-			drains = false
-		case was, e.Container.Unready && t.Ended(): // its host knows
-		default:
-			drains = served || !w.handsOver(t)
-		}
+		drains := w.drains(e.Container, was, hasBackend)
 		changed = changed || drains != was
 		if drains {
 			out = append(out, id)
@@ -231,6 +275,24 @@ func (w *swarmState) draining(old []string, replicas []*statev1.Endpoint) (out [
 	}
 	slices.Sort(out)
 	return slices.Compact(out)
+}
+
+// drains reports whether a replica belongs in the list of draining tasks. was says whether it is there now. hasBackend says
+// whether the service has a replica that is wanted and ready.
+func (w *swarmState) drains(replica *statev1.Container, was, hasBackend bool) bool {
+	task, listed := w.tasks[replica.Task]
+	switch {
+	case replica.Task == "", !listed && !w.allTasks: // the list says nothing about it
+		return was
+	case task.Wanted():
+		return false
+	case was:
+		return true
+	case replica.Unready && task.Ended(): // its host has already reported the end
+		return false
+	default: // the last backends keep serving while their successors are being reported
+		return hasBackend || !w.handsOver(task)
+	}
 }
 
 // handsOver reports whether the Swarm has just replaced a task that still runs, as in a start-first update.
@@ -244,87 +306,6 @@ func (w *swarmState) handsOver(t dockerapi.Task) bool {
 		}
 	}
 	return false
-}
-
-// planLeftovers deletes the endpoints that no host will delete, because the Swarm assigns their addresses again. It withdraws
-// the unwanted tasks that no record covers, as with endpoint mode dnsrr. covered is by the ID of the endpoint.
-func planLeftovers(s *snapshot, c *changes, covered map[string]bool) {
-	w, holders := s.swarm, s.swarm.holders()
-	assigned := map[string]string{} // Docker's IDs of the networks on which this Swarm assigns addresses
-	for _, n := range s.networks {
-		if n.Docker.GetSwarm() == w.id {
-			assigned[n.Id] = n.Docker.Id
-		}
-	}
-	for _, e := range w.endpoints {
-		id, network := e.Container.GetTask(), assigned[e.Network]
-		t, listed := w.tasks[id]
-		past := w.history[id]
-		if endpoint.Idle(e) || e.LeaseEnd != nil || t.Wanted() || network == "" && (id == "" || !past.listed && !covered[e.Id]) {
-			continue // on a network of the cluster, the task may be another Swarm's
-		}
-		holder := holders[[2]string{network, cmp.Or(e.Ips...)}]
-		gone := t.Status.State == "orphaned" || !listed && (past.listed || holder == heldByService || w.now.Sub(past.unwanted) >= unknownTime)
-		var evict, withdraw bool
-		if id == "" { // of `docker run`, or not reported yet
-			evict = holder == heldByNone && w.dead[e.Node] || holder == heldByService && e.Container.GetName() != ""
-		} else {
-			// Older releases report a copy of a task as that task.
-			evict = w.dead[e.Node] && (gone || t.Ended()) || gone && network != "" && holder != heldByContainer
-			withdraw = (listed || gone) && !covered[e.Id] && !e.Container.Unready
-		}
-		// Neither can be undone. An old list may lack a wanted task, but never has it as unwanted.
-		if (evict || withdraw) && !listed {
-			c.doubts[e.Id] = cmp.Or(w.doubts[e.Id], w.now)
-			if w.now.Sub(c.doubts[e.Id]) < confirmTime {
-				c.recheck = true
-				continue
-			}
-		}
-		if evict {
-			c.evict = append(c.evict, e)
-		} else if withdraw {
-			c.reports = append(c.reports, report{e.Id, e.Aliases, &statev1.Container{Name: e.Container.Name, Task: id, Unready: true}})
-		}
-	}
-}
-
-// doubts holds since when each full list has lacked the container of an endpoint, by the ID of the endpoint.
-type doubts map[string]time.Time
-
-// holder says to what a Swarm has assigned an address.
-type holder int
-
-const (
-	heldByNone      holder = iota
-	heldByService          // or by one of its tasks
-	heldByContainer        // of `docker run`
-)
-
-// holders is keyed by Docker's ID of the network, and the address.
-func (w *swarmState) holders() map[[2]string]holder {
-	out := map[[2]string]holder{}
-	hold := func(network, prefix string, h holder) {
-		address, _, _ := strings.Cut(prefix, "/")
-		out[[2]string{network, address}] = h
-	}
-	for _, s := range w.services {
-		for _, vip := range s.Endpoint.VirtualIPs {
-			hold(vip.NetworkID, vip.Addr, heldByService)
-		}
-	}
-	for _, t := range w.tasks {
-		h := heldByService
-		if t.ServiceID == "" {
-			h = heldByContainer
-		}
-		for _, at := range t.NetworksAttachments {
-			if !t.Ended() {
-				hold(at.Network.ID, cmp.Or(at.Addresses...), h)
-			}
-		}
-	}
-	return out
 }
 
 // balancedNetworks returns the cluster's networks with service addresses, by the ID that a Swarm has for them.
@@ -361,7 +342,8 @@ func aliasesOf(given []string) (out []string) {
 func takesPort(want []*statev1.SetService, ports []*statev1.ServicePort) bool {
 	for _, set := range want {
 		for _, p := range set.Service.Ports {
-			if slices.ContainsFunc(ports, func(q *statev1.ServicePort) bool { return p.Protocol == q.Protocol && p.Published == q.Published }) {
+			samePort := func(q *statev1.ServicePort) bool { return p.Protocol == q.Protocol && p.Published == q.Published }
+			if slices.ContainsFunc(ports, samePort) {
 				return true
 			}
 		}
