@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	docker "github.com/overlayd/overlayd/cmd/internal/docker/plugin"
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
-	"github.com/overlayd/overlayd/cmd/overlayd/docker"
 )
 
 const (

@@ -16,7 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
-	"github.com/overlayd/overlayd/cmd/overlayd/docker"
+	docker "github.com/overlayd/overlayd/cmd/internal/docker/plugin"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/loop"

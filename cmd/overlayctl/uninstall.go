@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overlayd/overlayd/cmd/internal/cni/cniconf"
+	"github.com/overlayd/overlayd/cmd/internal/discovery/names"
 	"github.com/overlayd/overlayd/cmd/internal/docker/protect"
-	"github.com/overlayd/overlayd/cmd/overlayd/names"
 	"github.com/overlayd/overlayd/internal/netfilter/forward"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/vtep"

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/overlayd/overlayd/cmd/overlayd/docker"
+	"github.com/overlayd/overlayd/cmd/internal/docker/plugin"
 	"github.com/overlayd/overlayd/controlplane/api"
 )
 
@@ -20,9 +20,9 @@ func main() {
 		fmt.Println("overlayd-swarm", api.VersionLine(api.BuildVersion()))
 		return
 	}
-	relay := docker.Relay
+	relay := plugin.Relay
 	if len(os.Args) == 4 && os.Args[3] == "global" {
-		relay = docker.StackRelay
+		relay = plugin.StackRelay
 	} else if len(os.Args) != 3 {
 		fmt.Fprintln(os.Stderr, "overlayd-swarm runs in a managed plugin of Docker, which `overlayctl docker install-swarm-plugin` makes; usage: overlayd-swarm SOCKET OVERLAYD_SOCKET [global]")
 		os.Exit(2)
@@ -36,7 +36,7 @@ func main() {
 
 // serve handles the engine's requests until the engine stops the plugin.
 func serve(engine string, relay http.Handler) error {
-	l, err := docker.Listen(engine)
+	l, err := plugin.Listen(engine)
 	if err != nil {
 		return err
 	}

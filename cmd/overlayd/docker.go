@@ -16,12 +16,12 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/apiserver/service"
 	"github.com/overlayd/overlayd/cmd/internal/discovery/directory"
 	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
+	"github.com/overlayd/overlayd/cmd/internal/docker/plugin"
 	"github.com/overlayd/overlayd/cmd/internal/docker/protect"
 	"github.com/overlayd/overlayd/cmd/internal/docker/reconcile"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
 	"github.com/overlayd/overlayd/cmd/internal/membership/swarm"
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
-	"github.com/overlayd/overlayd/cmd/overlayd/docker"
 	"github.com/overlayd/overlayd/internal/fdstore"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep/hostnet"
@@ -32,7 +32,7 @@ const installedEvery = 15 * time.Second
 
 // dockerEngine integrates the daemon with the local Docker engine.
 type dockerEngine struct {
-	plugin     *docker.Plugin
+	plugin     *plugin.Plugin
 	socket     string                // plugin socket path
 	listener   net.Listener          // nil until Docker is installed
 	engine     string                // engine socket path
@@ -50,7 +50,7 @@ func newDockerEngine(cfg *config.Config, m *member, tun *late, store *fdstore.St
 		return nil, nil
 	}
 	c, port := service.Containers{Service: m.serves}, m.cp.VXLANPort
-	d := &dockerEngine{plugin: docker.NewPlugin(c, log), socket: socket, engine: cfg.Docker.Engine, log: log}
+	d := &dockerEngine{plugin: plugin.NewPlugin(c, log), socket: socket, engine: cfg.Docker.Engine, log: log}
 	if cfg.PluginStated() || dockerInstalled(cfg.Docker.Engine) {
 		err := d.listen()
 		switch {
@@ -67,17 +67,17 @@ func newDockerEngine(cfg *config.Config, m *member, tun *late, store *fdstore.St
 			Probed: func() map[netip.Addr]facts.Measured { return facts.Probed(tun.Paths()) },
 		})
 		d.reconciler = reconcile.New(reconcile.Config{
-			Cluster: m.cp, Agent: m.agent, Service: m.serves, Engine: dockerapi.New(cfg.Docker.Engine), Plugin: docker.Driver(socket),
+			Cluster: m.cp, Agent: m.agent, Service: m.serves, Engine: dockerapi.New(cfg.Docker.Engine), Plugin: plugin.Driver(socket),
 			ExclusivePort: func() uint16 { return exclusive(port()) }, Clamp: d.clamp, Log: log,
 		})
-		d.plugin = docker.NewPlugin(d.reconciler.Driver(), log)
+		d.plugin = plugin.NewPlugin(d.reconciler.Driver(), log)
 		m.policies.Docker = d.reconciler.Containers
 		m.policies.Services = d.reconciler.Services
 		if m.balancer != nil {
 			m.balancer.InSwarm = d.reconciler.InSwarm
 		}
 		m.agent.DNS.Fronts = directory.NewFronts(m.agent.DNS, d.reconciler.Inventory, store, m.agent.Health)
-		c.UseBridges(docker.NewBridges(cfg.Docker.Engine))
+		c.UseBridges(plugin.NewBridges(cfg.Docker.Engine))
 	}
 	return d, nil
 }
@@ -110,7 +110,7 @@ type swarmService struct {
 }
 
 func (d *dockerEngine) listen() (err error) {
-	d.listener, err = docker.Listen(d.socket)
+	d.listener, err = plugin.Listen(d.socket)
 	return err
 }
 

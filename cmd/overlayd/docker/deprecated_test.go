@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -15,6 +16,13 @@ import (
 
 	"github.com/overlayd/overlayd/internal/loop"
 )
+
+// oneNetwork is a Cluster that only lists a network.
+type oneNetwork struct{ Cluster }
+
+func (oneNetwork) Networks() ([]Network, error) {
+	return []Network{{ID: "n1", Name: "blue", Subnets: []netip.Prefix{netip.MustParsePrefix("10.42.0.0/24")}}}, nil
+}
 
 // A Publisher asks the engine for the cluster's networks, and reports a refusal until it ends.
 func TestPublisher(t *testing.T) {
@@ -33,7 +41,7 @@ func TestPublisher(t *testing.T) {
 	defer server.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	p, changed := NewPublisher(newHosts(), socket, "overlayd", 4789, slog.New(slog.DiscardHandler)), loop.NewSignal()
+	p, changed := NewPublisher(oneNetwork{}, socket, "overlayd", 4789, slog.New(slog.DiscardHandler)), loop.NewSignal()
 	go p.Run(ctx, changed)
 	for _, refused := range []bool{true, false} {
 		accepts.Store(!refused)

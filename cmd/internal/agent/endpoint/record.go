@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/cmd/internal/convert"
-	"github.com/overlayd/overlayd/cmd/overlayd/names"
+	"github.com/overlayd/overlayd/cmd/internal/discovery/names"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/link"

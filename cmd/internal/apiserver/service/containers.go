@@ -16,7 +16,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/agent/ipam"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/discovery/directory"
-	"github.com/overlayd/overlayd/cmd/overlayd/docker"
+	docker "github.com/overlayd/overlayd/cmd/internal/docker/plugin"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"

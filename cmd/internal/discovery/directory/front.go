@@ -22,9 +22,9 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/cmd/internal/discovery/names"
 	"github.com/overlayd/overlayd/cmd/internal/discovery/sidecar"
 	"github.com/overlayd/overlayd/cmd/internal/docker/inventory"
-	"github.com/overlayd/overlayd/cmd/overlayd/names"
 	"github.com/overlayd/overlayd/internal/fdstore"
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/nft"

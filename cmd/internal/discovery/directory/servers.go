@@ -15,10 +15,10 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/agent/endpoint"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/discovery/catalog"
+	"github.com/overlayd/overlayd/cmd/internal/discovery/names"
 	"github.com/overlayd/overlayd/cmd/internal/discovery/sidecar"
 	"github.com/overlayd/overlayd/cmd/internal/discovery/upstream"
-	"github.com/overlayd/overlayd/cmd/overlayd/docker"
-	"github.com/overlayd/overlayd/cmd/overlayd/names"
+	"github.com/overlayd/overlayd/cmd/internal/docker/plugin"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
 	"github.com/overlayd/overlayd/vtep"
@@ -31,7 +31,7 @@ type Servers struct {
 	Fronts *Fronts
 	// Bridges reports whether a container's default route uses an internal Docker network. Set it before the first
 	// Start.
-	Bridges *docker.Bridges
+	Bridges *plugin.Bridges
 
 	replica  *state.Replica
 	early    func(network string) bool

@@ -10,7 +10,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/discovery/liveness"
-	"github.com/overlayd/overlayd/cmd/overlayd/names"
+	"github.com/overlayd/overlayd/cmd/internal/discovery/names"
 	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/vtep/link"
 )

@@ -11,7 +11,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/apiserver/service"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
-	"github.com/overlayd/overlayd/cmd/overlayd/docker"
+	"github.com/overlayd/overlayd/cmd/internal/docker/plugin"
 	"github.com/overlayd/overlayd/controlplane/state"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep/link"
@@ -27,7 +27,7 @@ type Driver struct {
 	reconnect loop.Signal
 }
 
-// New returns the docker.Cluster for the plugin. It notifies reconnect when a call shows that the engine runs.
+// New returns the plugin.Cluster for the plugin. It notifies reconnect when a call shows that the engine runs.
 func New(s *service.Service, networks *Networks, reconnect loop.Signal) Driver {
 	return Driver{service.Containers{Service: s}, networks, reconnect}
 }
@@ -128,7 +128,7 @@ func (d Driver) AssignedNetwork(ctx context.Context, id string) (string, error) 
 }
 
 // LeaseAssigned adds an endpoint whose addresses Docker has assigned.
-func (d Driver) LeaseAssigned(ctx context.Context, network string, ips []netip.Addr, mac string) (docker.Endpoint, error) {
+func (d Driver) LeaseAssigned(ctx context.Context, network string, ips []netip.Addr, mac string) (plugin.Endpoint, error) {
 	return service.LeaseAssigned(ctx, d.Containers, network, ips, mac)
 }
 
