@@ -23,6 +23,7 @@ func Check(fsys fs.FS) ([]Finding, error) {
 	}
 	for _, s := range t.sources {
 		t.checkLayers(s)
+		t.checkCmdInternal(s)
 		t.checkFrozen(s)
 		t.checkTestKits(s)
 		t.checkDecoder(s)
@@ -109,6 +110,18 @@ func layerAdvice(from, to string) string {
 		return "move what it needs from cmd to the layer that owns it"
 	}
 	return "join the two in cmd, by an interface declared here or by the stream of deltas"
+}
+
+// checkCmdInternal finds imports of the daemon's packages by cmd/internal.
+func (t *tree) checkCmdInternal(s *source) {
+	if !under(s.dir, cmdInternalDir) {
+		return
+	}
+	for _, i := range s.imports {
+		if to, ok := t.local(i.path); ok && under(to, daemonDir) {
+			t.report(s, i.line, "cmd/internal must not import %s; pass the value in, or move what it needs to cmd/internal", to)
+		}
+	}
 }
 
 // checkFrozen finds imports of frozen packages by live code.

@@ -51,6 +51,10 @@ var sound = map[string]string{
 	"cmd/overlayctl/doc.go":  "// Command overlayctl is here.\npackage main\n",
 	"cmd/overlayctl/main.go": "package main\n\nimport (\n\t\"example.org/m/bench/lab\"\n\t\"github.com/google/gopacket\"\n)\n",
 
+	"cmd/overlayctl/config.go":    "package main\n\nimport \"example.org/m/cmd/overlayd/config\"\n",
+	"cmd/internal/agent/doc.go":   "// Package agent is here.\npackage agent\n",
+	"cmd/internal/agent/agent.go": "package agent\n\nimport \"example.org/m/cmd/internal/convert\"\n",
+
 	".ci/layout/doc.go":        "// Command layout is here.\npackage main\n",
 	"vendor/x/utils/x.go":      "package broken",
 	"vtep/testdata/types/y.go": "not Go at all",
@@ -88,6 +92,10 @@ func TestEachRuleFails(t *testing.T) {
 		want string // path:line: and how the finding goes on
 	}{
 		{"a top-level folder", "package/nfpm.yaml", "name: x", "package:1: unexpected top-level folder"},
+		{"cmd/internal to the daemon", "cmd/internal/agent/x.go", src("agent", "example.org/m/cmd/overlayd/names"),
+			"cmd/internal/agent/x.go:3: cmd/internal must not import cmd/overlayd/names"},
+		{"cmd/internal test to the daemon", "cmd/internal/agent/x_test.go", src("agent", "example.org/m/cmd/overlayd/config"),
+			"cmd/internal/agent/x_test.go:3: cmd/internal must not import cmd/overlayd/config"},
 		{"dataplane to vtep", "dataplane/forward/x.go", src("forward", "example.org/m/vtep"),
 			"dataplane/forward/x.go:3: dataplane must not import vtep"},
 		{"dataplane test to vtep", "dataplane/forward/x_test.go", src("forward_test", "example.org/m/vtep"),

@@ -93,6 +93,9 @@ var decoderFree = []string{"dataplane", "vtep", daemonDir}
 
 const daemonDir = "cmd/overlayd"
 
+// cmdInternalDir holds the logic of the programs. It must not import anything under daemonDir, even in tests.
+const cmdInternalDir = "cmd/internal"
+
 // badFolders are generic names, which attract unrelated code.
 var badFolders = map[string]bool{
 	"common": true, "helper": true, "helpers": true, "pkg": true,
