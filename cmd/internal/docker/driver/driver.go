@@ -139,7 +139,9 @@ func (d Driver) AssignedEndpoint(network, id, device string) string {
 		return ""
 	}
 	for _, r := range d.networks.Agent.Table.On(n.Id) {
-		if id == "" && r.Handover && link.IsHere(device, r.MAC) || id != "" && r.Key == id { // it got another ID at its registration
+		sameDevice := id == "" && r.Handover && link.IsHere(device, r.MAC)
+		sameKey := id != "" && r.Key == id // the endpoint got another ID at its registration
+		if sameDevice || sameKey {
 			return r.ID
 		}
 	}

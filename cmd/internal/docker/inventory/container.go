@@ -83,26 +83,35 @@ func (d *details) container(o origin) *Container {
 		for _, l := range n.Links {
 			c.links = append(c.links, strings.ToLower(l[strings.LastIndexByte(l, ':')+1:]))
 		}
-		for _, given := range slices.Concat([]string{c.Name}, n.Aliases, n.DNSNames) {
-			name := strings.TrimSuffix(strings.ToLower(given), ".")
-			at.local = append(at.local, name)
-			switch {
-			case c.Task != "", name == d.ID[:min(12, len(d.ID))], slices.Contains(at.Aliases, name), slices.Contains(at.Unusable, given):
-			case !state.IsAlias(name), len(at.Aliases) == MostNames:
-				at.Unusable = append(at.Unusable, given)
-			default:
-				at.Aliases = append(at.Aliases, name)
-				own := given == c.Name || given == d.Config.Hostname
-				if !own || given == o.compose && slices.Contains(n.Aliases, given) {
-					at.Services = append(at.Services, name)
-				}
-			}
-		}
-		slices.Sort(at.Aliases)
-		slices.Sort(at.Services)
+		d.addNames(&at, c, o, n.Aliases, n.DNSNames)
 		c.Networks = append(c.Networks, at)
 	}
 	return c
+}
+
+// addNames sorts the names that a container has on one network into the lists of its attachment.
+func (d *details) addNames(at *Attachment, c *Container, o origin, aliases, dnsNames []string) {
+	shortID := d.ID[:min(12, len(d.ID))]
+	for _, given := range slices.Concat([]string{c.Name}, aliases, dnsNames) {
+		name := strings.TrimSuffix(strings.ToLower(given), ".")
+		at.local = append(at.local, name)
+		repeated := slices.Contains(at.Aliases, name) || slices.Contains(at.Unusable, given)
+		if c.Task != "" || name == shortID || repeated {
+			continue // the cluster stores neither the names of tasks nor IDs
+		}
+		if !state.IsAlias(name) || len(at.Aliases) == MostNames {
+			at.Unusable = append(at.Unusable, given)
+			continue
+		}
+		at.Aliases = append(at.Aliases, name)
+		ownName := given == c.Name || given == d.Config.Hostname
+		composeService := given == o.compose && slices.Contains(aliases, given)
+		if !ownName || composeService {
+			at.Services = append(at.Services, name)
+		}
+	}
+	slices.Sort(at.Aliases)
+	slices.Sort(at.Services)
 }
 
 // stopsAt reports whether a signal, by its number, is one with which Docker stops the container.

@@ -40,38 +40,67 @@ func (p *planner) isNamedBy(server, client *service) bool {
 	return slices.Contains(p.calls[server].clients, client)
 }
 
+// findCalls guesses the clients of each affected service, and the ports that they use. A client is another affected service whose
+// settings contain a name that the server has on a network of both. The lists may have duplicates.
 func (p *planner) findCalls() map[*service]*calls {
-	type address struct{ network, name string }
-	named, out := map[address][]*service{}, map[*service]*calls{}
+	out := map[*service]*calls{}
 	for _, s := range p.affected {
 		out[s] = new(calls)
-		for _, at := range s.Spec.networks() {
-			for _, name := range append([]string{s.Spec.Name}, at.Aliases...) {
-				key := address{p.source(at.Target), strings.ToLower(name)}
-				named[key] = append(named[key], s)
-			}
-		}
 	}
+	byName := p.servicesByName()
 	for _, client := range p.affected {
-		words := map[[2]string]bool{}
-		for _, match := range hostAndPort.FindAllStringSubmatch(strings.ToLower(strings.Join(p.settings(&client.Spec), "\n")), -1) {
-			words[[2]string{strings.TrimPrefix(match[1], "tasks."), match[2]}] = true
-		}
-		for word := range words {
-			for _, at := range client.Spec.networks() {
-				for _, server := range named[address{p.source(at.Target), word[0]}] {
-					if server == client {
-						continue
-					}
-					out[server].clients = append(out[server].clients, client)
-					if port, err := strconv.ParseUint(word[1], 10, 16); err == nil {
-						out[server].ports = append(out[server].ports, uint16(port))
-					}
+		for ref := range p.hostReferences(&client.Spec) {
+			for _, server := range p.resolveFor(client, ref.host, byName) {
+				out[server].clients = append(out[server].clients, client)
+				if port, err := strconv.ParseUint(ref.port, 10, 16); err == nil {
+					out[server].ports = append(out[server].ports, uint16(port))
 				}
 			}
 		}
 	}
 	return out
+}
+
+// scopedName is a lower-case DNS name on a network. The destination of a move counts as its source.
+type scopedName struct{ network, name string }
+
+// servicesByName indexes the affected services by their names and aliases.
+func (p *planner) servicesByName() map[scopedName][]*service {
+	byName := map[scopedName][]*service{}
+	for _, s := range p.affected {
+		for _, at := range s.Spec.networks() {
+			for _, name := range append([]string{s.Spec.Name}, at.Aliases...) {
+				key := scopedName{p.source(at.Target), strings.ToLower(name)}
+				byName[key] = append(byName[key], s)
+			}
+		}
+	}
+	return byName
+}
+
+// hostReference is a word that may be a host name. port is "" if none follows it.
+type hostReference struct{ host, port string }
+
+// hostReferences returns the possible host names in a service's settings, in lower case. tasks.NAME counts as NAME.
+func (p *planner) hostReferences(s *spec) map[hostReference]bool {
+	text := strings.ToLower(strings.Join(p.settings(s), "\n"))
+	refs := map[hostReference]bool{}
+	for _, match := range hostAndPort.FindAllStringSubmatch(text, -1) {
+		refs[hostReference{host: strings.TrimPrefix(match[1], "tasks."), port: match[2]}] = true
+	}
+	return refs
+}
+
+// resolveFor returns the other services that have a name on the networks of a client.
+func (p *planner) resolveFor(client *service, name string, byName map[scopedName][]*service) (servers []*service) {
+	for _, at := range client.Spec.networks() {
+		for _, server := range byName[scopedName{p.source(at.Target), name}] {
+			if server != client {
+				servers = append(servers, server)
+			}
+		}
+	}
+	return servers
 }
 
 // depths returns a number for each service that is higher than those of its clients, except within a cycle. Without other evidence,

@@ -63,18 +63,20 @@ func (p *planner) chooseMoves() {
 	all := slices.Concat(p.networks, p.removedOriginals())
 	slices.SortFunc(all, func(a, b dockerapi.Network) int { return cmp.Compare(a.Name, b.Name) })
 	for _, n := range all {
-		other := originalName(&n)
-		if !p.Rollback {
-			other = twinName(n.Name)
-			if n.Driver != overlayDriver || n.Ingress {
-				continue
-			}
-		}
-		names, there := func(name string) bool { return name == n.Name || name == other }, p.network(other)
-		if other == "" || !slices.ContainsFunc(p.Networks, names) && (len(p.Networks) > 0 || there == nil && !p.inUse(&n)) {
+		other := p.destinationName(&n)
+		if other == "" {
 			continue
 		}
-		unknown = slices.DeleteFunc(unknown, names)
+		inPair := func(name string) bool { return name == n.Name || name == other }
+		there := p.network(other)
+		selected := slices.ContainsFunc(p.Networks, inPair)
+		if len(p.Networks) == 0 { // by default, a network moves if its destination exists or it is in use
+			selected = there != nil || p.inUse(&n)
+		}
+		if !selected {
+			continue
+		}
+		unknown = slices.DeleteFunc(unknown, inPair)
 		m := move{n, counterpart(&n, other, p.Rollback)}
 		if there != nil {
 			p.checkDestination(&m.to, there)
@@ -91,6 +93,17 @@ func (p *planner) chooseMoves() {
 			p.refuse("%s is not an overlay network that is to move: see `docker network ls --filter driver=overlay`; the ingress network stays", name)
 		}
 	}
+}
+
+// destinationName returns the name of the network to which the users of n would move, or "" if they cannot move.
+func (p *planner) destinationName(n *dockerapi.Network) string {
+	if p.Rollback {
+		return originalName(n)
+	}
+	if n.Driver != overlayDriver || n.Ingress {
+		return ""
+	}
+	return twinName(n.Name)
 }
 
 // removedID is the prefix of the ID that stands in for that of a removed network.
@@ -144,7 +157,10 @@ func lostOptions(n *dockerapi.Network) []string {
 // checkDestination refuses an existing network that would not protect the services as their present one does.
 func (p *planner) checkDestination(want, have *dockerapi.Network) {
 	allocated := len(have.Subnets()) > 0 // until then the Swarm reports neither driver nor options
-	if allocated && (have.Driver != want.Driver || want.Encrypted() && !have.Encrypted()) || have.Internal != want.Internal || want.Attachable && !have.Attachable {
+	wrongDriver := allocated && have.Driver != want.Driver
+	losesEncryption := allocated && want.Encrypted() && !have.Encrypted()
+	losesAttachable := want.Attachable && !have.Attachable
+	if wrongDriver || losesEncryption || losesAttachable || have.Internal != want.Internal {
 		p.refuse("the network %s exists, but not with the driver %s and the same settings for internal, attachable and encrypted: remove it", have.Name, want.Driver)
 	}
 }

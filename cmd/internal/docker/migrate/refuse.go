@@ -41,7 +41,10 @@ func (p *planner) checkNodes() {
 	managed := false
 	for _, n := range p.nodes {
 		name, member := n.Description.Hostname, p.cluster.memberOf(&n)
-		managed = managed || n.ready() && n.Spec.Role == "manager" && member.GetRole() == api.RoleManager && n.HasPlugin(dockerapi.StackDriver)
+		managesBoth := n.Spec.Role == "manager" && member.GetRole() == api.RoleManager
+		if n.ready() && managesBoth && n.HasPlugin(dockerapi.StackDriver) {
+			managed = true
+		}
 		switch {
 		case !n.ready(), !n.runsTasks() && n.Spec.Role != "manager": // a drained manager may become the leader, which needs the plugin
 		case !n.HasPlugin(dockerapi.StackDriver):
@@ -68,12 +71,20 @@ func (p *planner) checkService(s *service) {
 	if err := s.unsettled(); err != nil && !p.Rollback && p.untouched(s) {
 		p.refuse("the service %s is not ready, because %v: wait, repair it, or scale it to 0; see `docker service ps --no-trunc %[1]s`", name, err)
 	}
+	p.checkPlacement(s)
+	p.checkNetworkLabels(s)
+}
+
+// checkPlacement refuses a service whose tasks the Swarm cannot replace on their nodes.
+func (p *planner) checkPlacement(s *service) {
+	name := s.Spec.Name
 	hosts := 0
 	for _, n := range p.nodes {
 		if n.runsTasks() {
 			hosts++
 		}
-		if n.Spec.Availability == "pause" && s.Spec.Mode.Global != nil && s.count(func(t *task) bool { return t.NodeID == n.ID && t.active() }) > 0 {
+		activeHere := func(t *task) bool { return t.NodeID == n.ID && t.active() }
+		if n.Spec.Availability == "pause" && s.Spec.Mode.Global != nil && s.count(activeHere) > 0 {
 			p.refuse("the Swarm does not update the global service %s on the paused node %s: run `docker node update --availability active %[2]s`", name, n.Description.Hostname)
 		}
 	}
@@ -81,8 +92,16 @@ func (p *planner) checkService(s *service) {
 	if onEveryNode && s.Spec.holdsHostPort() && s.Spec.update().Order == startFirst {
 		p.refuse("the service %s cannot start a new task beside the old one, which holds its host port: run `docker service update --update-order stop-first %[1]s`", name)
 	}
+}
+
+// checkNetworkLabels refuses a backend of Traefik whose label names a network that it is not on.
+func (p *planner) checkNetworkLabels(s *service) {
+	if p.Rollback || !isBackend(&s.Spec) {
+		return
+	}
+	name := s.Spec.Name
 	for _, key := range networkLabels(&s.Spec) {
-		if n := p.network(s.Spec.Labels[key]); !p.Rollback && isBackend(&s.Spec) && (n == nil || !s.Spec.on(n.ID)) {
+		if n := p.network(s.Spec.Labels[key]); n == nil || !s.Spec.on(n.ID) {
 			p.refuse("the label %s=%s names no network of the service %s, so Traefik would choose one at random: correct it with `docker service update --label-add`", key, s.Spec.Labels[key], name)
 		}
 	}
@@ -100,27 +119,37 @@ func (p *planner) findWarnings() {
 		}
 	}
 	for _, s := range p.affected {
-		if !p.onSource(s) {
-			continue
+		if p.onSource(s) {
+			p.warnOfService(s)
 		}
-		if s.job() {
-			p.warnOfJob(s)
+	}
+}
+
+// warnOfService lists what the operator has to check for a service that has yet to move.
+func (p *planner) warnOfService(s *service) {
+	if s.job() {
+		p.warnOfJob(s)
+	}
+	p.warnOfAnonymousVolumes(s)
+	routedNetwork, _ := p.routedOver(&s.Spec)
+	if routedNetwork == "" && isBackend(&s.Spec) && len(networkLabels(&s.Spec)) == 0 {
+		p.warn("It is unknown on which network Traefik reaches %s. Give it the label %s first.", s.Spec.Name, dockerLabel)
+	}
+	for _, m := range p.moves {
+		if s.Spec.on(m.from.ID) {
+			p.warnOfReferences(s, &m)
 		}
-		p.warnOfAnonymousVolumes(s)
-		if id, _ := p.routedOver(&s.Spec); id == "" && isBackend(&s.Spec) && len(networkLabels(&s.Spec)) == 0 {
-			p.warn("It is unknown on which network Traefik reaches %s. Give it the label %s first.", s.Spec.Name, dockerLabel)
-		}
-		for _, m := range p.moves {
-			if !s.Spec.on(m.from.ID) {
-				continue
-			}
-			if isTraefik(&s.Spec) && len(providerSettings(&s.Spec)) == 0 {
-				p.warn("If a configuration file of %s sets the provider's network to %s, change it to %s afterwards.", s.Spec.Name, m.from.Name, m.to.Name)
-			}
-			if what := p.mention(&s.Spec, &m.from); what != "" {
-				p.warn("The settings or labels of %s contain %s. The new network is %s, with the subnet %s.", s.Spec.Name, what, m.to.Name, subnetOf(&m.to))
-			}
-		}
+	}
+}
+
+// warnOfReferences lists the references of a service to its old network that the migration cannot rewrite.
+func (p *planner) warnOfReferences(s *service, m *move) {
+	// Traefik may read its provider's network from a file, if its arguments and environment do not set it.
+	if isTraefik(&s.Spec) && len(providerSettings(&s.Spec)) == 0 {
+		p.warn("If a configuration file of %s sets the provider's network to %s, change it to %s afterwards.", s.Spec.Name, m.from.Name, m.to.Name)
+	}
+	if what := p.mention(&s.Spec, &m.from); what != "" {
+		p.warn("The settings or labels of %s contain %s. The new network is %s, with the subnet %s.", s.Spec.Name, what, m.to.Name, subnetOf(&m.to))
 	}
 }
 
@@ -147,7 +176,9 @@ func (p *planner) mention(s *spec, n *dockerapi.Network) string {
 		line = providerSetting.ReplaceAllString(line, "")
 		for _, match := range hostAndPort.FindAllStringSubmatch(line, -1) {
 			host, qualified := strings.CutSuffix(match[1], "."+n.Name)
-			if qualified && p.isServiceName(strings.TrimPrefix(host, "tasks."), n.ID) || match[1] == n.Name && strings.Contains(strings.ToLower(line), "network") {
+			namesService := qualified && p.isServiceName(strings.TrimPrefix(host, "tasks."), n.ID)
+			namesNetwork := match[1] == n.Name && strings.Contains(strings.ToLower(line), "network")
+			if namesService || namesNetwork {
 				return match[1]
 			}
 		}

@@ -25,24 +25,31 @@ func (p *planner) stackChanges() []StackChange {
 		}
 	}
 	for _, stack := range slices.Sorted(maps.Keys(stacks)) {
-		var networks, services, comments []string
-		for _, m := range p.moves {
-			if slices.ContainsFunc(stacks[stack], func(s *service) bool { return s.Spec.on(m.from.ID) || s.Spec.on(m.to.ID) }) {
-				networks = append(networks, p.networkEntry(stack, &m)...)
-			}
-		}
-		for _, s := range stacks[stack] {
-			key := strings.TrimPrefix(s.Spec.Name, stack+"_")
-			services = append(services, section(scalar(key), section("deploy", mapping("labels", p.finalLabels(&s.Spec))))...)
-			for _, x := range providerSettings(&s.Spec) {
-				if name := p.finalName(x.network); name != "" {
-					comments = append(comments, fmt.Sprintf("# In the command or environment of %s: %s=%s", key, strings.TrimRight(x.prefix, "= \t\r\n"), name))
-				}
-			}
-		}
-		out = append(out, StackChange{stack, strings.Join(slices.Concat(section("networks", networks), section("services", services), comments), "\n") + "\n"})
+		out = append(out, StackChange{stack, p.stackFileText(stack, stacks[stack])})
 	}
 	return out
+}
+
+// stackFileText returns the YAML that the file of a stack needs after the move. members are its affected services.
+func (p *planner) stackFileText(stack string, members []*service) string {
+	var networks, services, comments []string
+	for _, m := range p.moves {
+		if slices.ContainsFunc(members, func(s *service) bool { return s.Spec.on(m.from.ID) || s.Spec.on(m.to.ID) }) {
+			networks = append(networks, p.networkEntry(stack, &m)...)
+		}
+	}
+	for _, s := range members {
+		key := strings.TrimPrefix(s.Spec.Name, stack+"_")
+		services = append(services, section(scalar(key), section("deploy", mapping("labels", p.finalLabels(&s.Spec))))...)
+		for _, x := range providerSettings(&s.Spec) {
+			if name := p.finalName(x.network); name != "" {
+				setting := strings.TrimRight(x.prefix, "= \t\r\n")
+				comments = append(comments, fmt.Sprintf("# In the command or environment of %s: %s=%s", key, setting, name))
+			}
+		}
+	}
+	lines := slices.Concat(section("networks", networks), section("services", services), comments)
+	return strings.Join(lines, "\n") + "\n"
 }
 
 // finalName returns the destination for either name of a move, or "".

@@ -227,13 +227,13 @@ func (p *Plugin) halve(network string, e Endpoint) {
 		select {
 		case <-before.over:
 		case <-time.After(halfTime):
-			p.whole(before.Endpoint)
+			p.finishRequests(before.Endpoint)
 		}
 	}
 }
 
-// whole records that the engine will request no more addresses for e.
-func (p *Plugin) whole(e Endpoint) {
+// finishRequests records that the engine will request no more addresses for e.
+func (p *Plugin) finishRequests(e Endpoint) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if h := p.halves[e.Network]; h != nil && h.ID == e.ID {
@@ -251,7 +251,7 @@ func (p *Plugin) otherHalf(ctx context.Context, network string, want netip.Addr)
 	if h == nil {
 		return Endpoint{}, nil
 	}
-	defer p.whole(h.Endpoint)
+	defer p.finishRequests(h.Endpoint)
 	first := h.IPs[slices.IndexFunc(h.IPs, netip.Addr.Is4)]
 	e, ok := p.cluster.Endpoint(network, first)
 	switch {
@@ -308,9 +308,13 @@ func (p *Plugin) releaseAddress(ctx context.Context, in *addressRelease) (any, e
 		return nil, nil
 	}
 	e, ok := p.cluster.Endpoint(network, ip)
-	if !ok || ip.Is6() && slices.ContainsFunc(e.IPs, netip.Addr.Is4) && p.lives(e.ID) {
+	if !ok {
 		return nil, nil
 	}
-	p.whole(e)
+	keepsIPv4 := ip.Is6() && slices.ContainsFunc(e.IPs, netip.Addr.Is4)
+	if keepsIPv4 && p.inUse(e.ID) {
+		return nil, nil
+	}
+	p.finishRequests(e)
 	return nil, p.cluster.Remove(ctx, e.ID)
 }

@@ -73,7 +73,7 @@ func (p *Plugin) createEndpoint(ctx context.Context, in *endpointRequest) (any, 
 	if err != nil {
 		return nil, err
 	}
-	p.whole(e)
+	p.finishRequests(e)
 	mac := map[string]string{"MacAddress": e.MAC}
 	if in.Interface.MacAddress != "" {
 		mac = map[string]string{} // the engine rejects a reply that repeats a field it has set
@@ -182,8 +182,8 @@ func (p *Plugin) deleteEndpoint(ctx context.Context, in *joinRequest) (any, erro
 	return nil, p.cluster.Disconnect(id)
 }
 
-// lives reports whether the engine is using a cluster endpoint. It knows only endpoints that this process created.
-func (p *Plugin) lives(id string) bool {
+// inUse reports whether the engine is using a cluster endpoint. It knows only endpoints that this process created.
+func (p *Plugin) inUse(id string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Contains(slices.Collect(maps.Values(p.joined)), id)

@@ -76,7 +76,8 @@ func (m measurement) probeNodes(ctx context.Context, remotes []netip.Addr, anew 
 // update returns the measurement after a round of probes. The size does not rise while the node that has limited it is silent.
 func (m measurement) update(to netip.Addr, size int, silent []netip.Addr, anew bool) measurement {
 	m.silent = silent
-	if size >= MinMTU && (m.Size == 0 || size < m.Size || anew && !slices.Contains(silent, m.To)) {
+	mayRise := anew && !slices.Contains(silent, m.To)
+	if size >= MinMTU && (m.Size == 0 || size < m.Size || mayRise) {
 		m.Size, m.To = size, to
 	}
 	return m

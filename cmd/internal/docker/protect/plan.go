@@ -90,28 +90,43 @@ func plan(s *state, pathMTU int) (changes []change) {
 // would drop the larger frames of connections that exist, and of nodes that are not protected yet.
 func planRoutes(i facts.Interface, limit int) (out []change) {
 	subnets := i.Subnets()
-	for at, r := range subnets {
-		if slices.ContainsFunc(subnets[:at], func(o facts.Route) bool { return o.Dst == r.Dst }) {
+	seen := map[netip.Prefix]bool{}
+	for _, preferred := range subnets { // the first route to a destination is the one in effect
+		if seen[preferred.Dst] {
 			continue
 		}
-		c, original := change{in: i.Container, route: r}, false
-		for _, o := range subnets {
-			if o.Dst == r.Dst && o.Own {
-				c.stale = append(c.stale, o)
-			} else if o.Dst == r.Dst && !original {
-				c.route, original = o, true
-			}
-		}
-		c.size = limit
-		if r.Dst.Addr().Is6() && limit > 0 {
-			c.size = max(limit, minIPv6)
-		}
-		if !original || min(i.MTU, cmp.Or(c.route.MTU, i.MTU)) <= c.size {
-			c.size = 0
-		}
-		if done := len(c.stale) == 1 && r.Own && r.MTU == c.size && c.size > 0 || len(c.stale) == 0 && c.size == 0; !done {
+		seen[preferred.Dst] = true
+		c := routeChange(i, subnets, preferred, limit)
+		nothingToDelete := c.size == 0 && len(c.stale) == 0
+		alreadyLimited := c.size > 0 && len(c.stale) == 1 && preferred.Own && preferred.MTU == c.size
+		if !nothingToDelete && !alreadyLimited {
 			out = append(out, c)
 		}
 	}
 	return out
+}
+
+// routeChange returns the change that replaces all of overlayd's routes to the destination of r. It only deletes them if Docker's
+// route is gone, or needs no limit.
+func routeChange(i facts.Interface, routes []facts.Route, r facts.Route, limit int) change {
+	c := change{in: i.Container, route: r, size: limit}
+	hasOriginal := false
+	for _, other := range routes {
+		if other.Dst != r.Dst {
+			continue
+		}
+		if other.Own {
+			c.stale = append(c.stale, other)
+		} else if !hasOriginal {
+			c.route, hasOriginal = other, true
+		}
+	}
+	if r.Dst.Addr().Is6() && limit > 0 {
+		c.size = max(limit, minIPv6)
+	}
+	originalMTU := min(i.MTU, cmp.Or(c.route.MTU, i.MTU))
+	if !hasOriginal || originalMTU <= c.size {
+		c.size = 0
+	}
+	return c
 }

@@ -137,8 +137,11 @@ func (p *Protector) repeat(ctx context.Context) {
 		p.mu.Unlock()
 		if err == nil {
 			failed = time.Time{}
-		} else if failed = cmp.Or(failed, time.Now()); time.Since(failed) < retryAfter {
-			return retryAfter
+		} else {
+			failed = cmp.Or(failed, time.Now())
+			if time.Since(failed) < retryAfter {
+				return retryAfter // only a failure that lasts is reported
+			}
 		}
 		p.health.Set(failing, "pass", err)
 		return checkEvery
@@ -163,8 +166,11 @@ func (p *Protector) pass(ctx context.Context, docker string) (done []change, err
 	for _, c := range plan(s, size) {
 		if c.in.Role != facts.Host {
 			err = c.apply()
-		} else if err = p.Bridges(bridges, c.size); err == nil {
-			p.bridges = c.size
+		} else {
+			err = p.Bridges(bridges, c.size)
+			if err == nil {
+				p.bridges = c.size
+			}
 		}
 		if err == nil {
 			done = append(done, c)

@@ -16,6 +16,24 @@ var check = &health.Check{Level: slog.LevelWarn, Message: "a network is not in t
 
 // Apply makes the changes, and replaces the problems of the previous call in h.
 func (c *Changes) Apply(ctx context.Context, engine dockerapi.Client, h *health.Tracker, log *slog.Logger) {
+	failed := c.removeNetworks(ctx, engine)
+	for _, n := range c.Create {
+		if failed[n.Name] || failed[n.Settings()] {
+			continue // its predecessor still exists, or its config-only network has failed
+		}
+		if problem := create(ctx, engine, n, log); problem != "" {
+			failed[n.Name] = true
+			c.Problems[n.Name] = problem
+		}
+	}
+	if ctx.Err() == nil {
+		c.reportProblems(h)
+	}
+}
+
+// removeNetworks removes the networks of c.Remove, and those of c.Replace to which no container refers. It returns the names of
+// those that may still exist.
+func (c *Changes) removeNetworks(ctx context.Context, engine dockerapi.Client) map[string]bool {
 	failed := map[string]bool{}
 	remove := func(n dockerapi.Network, why string) {
 		err := engine.RemoveNetwork(ctx, n.ID)
@@ -36,17 +54,11 @@ func (c *Changes) Apply(ctx context.Context, engine dockerapi.Client, h *health.
 		}
 		remove(n, "now differs in its egress setting from its Docker network, whose containers must be stopped first")
 	}
-	for _, n := range c.Create {
-		if failed[n.Name] || failed[n.Settings()] {
-			continue
-		}
-		if problem := create(ctx, engine, n, log); problem != "" {
-			failed[n.Name], c.Problems[n.Name] = true, problem
-		}
-	}
-	if ctx.Err() != nil {
-		return
-	}
+	return failed
+}
+
+// reportProblems replaces this package's problems in h.
+func (c *Changes) reportProblems(h *health.Tracker) {
 	for _, p := range h.Problems() {
 		if p.Check == check && c.Problems[p.Subject] == "" {
 			h.SetText(check, p.Subject, "")

@@ -47,10 +47,11 @@ type Changes struct {
 	Problems map[string]string // by the name of the Docker network
 }
 
-// Plan is a pure function.
+// Plan compares the engine's networks with the cluster's. It is a pure function.
 func Plan(s *Snapshot) *Changes {
 	c := &Changes{Problems: map[string]string{}}
-	kept, present := map[string]string{}, map[string]bool{} // drivers by name, and IDs of the cluster's networks
+	kept := map[string]string{}  // the drivers of the Docker networks that stay, by name
+	present := map[string]bool{} // IDs of the cluster's networks that the engine has, under any name
 	for _, n := range s.Engine {
 		switch {
 		case s.changed(n):
@@ -74,7 +75,9 @@ func Plan(s *Snapshot) *Changes {
 				n.Name, other, s.Driver, s.Driver, n.Subnets[0])
 		}
 		for _, want := range s.wanted(n) {
-			if _, taken := kept[want.Name]; !taken && !(want.Name == n.Name && present[n.ID]) {
+			_, nameTaken := kept[want.Name]
+			alreadyPublished := want.Name == n.Name && present[n.ID]
+			if !nameTaken && !alreadyPublished {
 				c.Create = append(c.Create, want)
 			}
 		}
@@ -111,11 +114,15 @@ func (s *Snapshot) stale(n dockerapi.Network) bool {
 		n = s.Engine[i]
 	}
 	id := n.Labels[label]
-	return id != "" && (n.Driver == s.Driver || n.ConfigOnly) && !slices.ContainsFunc(s.Cluster, func(c Network) bool { return c.ID == id })
+	createdByOverlayd := id != "" && (n.Driver == s.Driver || n.ConfigOnly)
+	return createdByOverlayd && !slices.ContainsFunc(s.Cluster, func(c Network) bool { return c.ID == id })
 }
 
+// changed reports whether n differs from its network in the cluster in the egress setting.
 func (s *Snapshot) changed(n dockerapi.Network) bool {
 	return slices.ContainsFunc(s.Cluster, func(c Network) bool {
-		return n.Internal != c.Internal && (n.Driver == s.Driver && n.Labels[label] == c.ID || n.Settings() == c.Name+SettingsSuffix)
+		forContainers := n.Driver == s.Driver && n.Labels[label] == c.ID
+		forServices := n.Settings() == c.Name+SettingsSuffix
+		return (forContainers || forServices) && n.Internal != c.Internal
 	})
 }

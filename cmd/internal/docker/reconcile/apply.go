@@ -65,6 +65,14 @@ func (a *applier) apply(ctx context.Context, s *snapshot, c *changes) {
 	if c.engine != nil {
 		a.applyEngine(ctx, s, c.engine)
 	}
+	a.applyCluster(ctx, c)
+	a.applyContainers(ctx, s, c)
+	a.raiseFor(ctx, c.newer)
+	a.requirePolicy(ctx, c.labelled)
+}
+
+// applyCluster changes the cluster's networks and services. Deletions come first, because they free addresses and ports.
+func (a *applier) applyCluster(ctx context.Context, c *changes) {
 	for _, e := range c.evict {
 		a.fail("service "+cmp.Or(e.Service.GetName(), convert.Title(e)), a.evict(ctx, e))
 	}
@@ -84,8 +92,13 @@ func (a *applier) apply(ctx context.Context, s *snapshot, c *changes) {
 		a.fail("", a.createIngress(ctx, c.encryptIngress))
 	}
 	for _, set := range c.services {
-		a.fail("service "+set.Service.Name, driver.Propose(ctx, a.Cluster, &statev1.Command{Kind: &statev1.Command_SetService{SetService: set}}))
+		command := &statev1.Command{Kind: &statev1.Command_SetService{SetService: set}}
+		a.fail("service "+set.Service.Name, driver.Propose(ctx, a.Cluster, command))
 	}
+}
+
+// applyContainers changes the identities, names, health and ingress interfaces of containers, and frees their fixed addresses.
+func (a *applier) applyContainers(ctx context.Context, s *snapshot, c *changes) {
 	if len(c.identities) > 0 {
 		a.fail("", a.Agent.Policies.Describe(c.identities))
 	}
@@ -112,8 +125,6 @@ func (a *applier) apply(ctx context.Context, s *snapshot, c *changes) {
 	for _, x := range c.displace {
 		a.fail(x.ip.String(), service.Displace(ctx, service.Containers{Service: a.Service}, x.network, x.ip))
 	}
-	a.raiseFor(ctx, c.newer)
-	a.requirePolicy(ctx, c.labelled)
 }
 
 // requirePolicy raises the cluster version for some services. The refusal names the nodes on which their tasks would be open.
@@ -123,7 +134,8 @@ func (a *applier) requirePolicy(ctx context.Context, services []string) {
 	}
 	soon, cancel := context.WithTimeout(ctx, raiseTime)
 	defer cancel()
-	if err := driver.Propose(soon, a.Cluster, &statev1.Command{Kind: &statev1.Command_RaiseRules{RaiseRules: &statev1.RaiseRules{Version: policyRules}}}); err != nil {
+	raise := &statev1.RaiseRules{Version: policyRules}
+	if err := driver.Propose(soon, a.Cluster, &statev1.Command{Kind: &statev1.Command_RaiseRules{RaiseRules: raise}}); err != nil {
 		a.failed.add(labelsCheck, "service "+agent.FirstOf(services, 3), fmt.Errorf("a node may ignore its policy label: %w", err))
 	}
 }
@@ -186,8 +198,11 @@ func (a *applier) retire(ctx context.Context, n *dockerapi.Network) error {
 // evict deletes an endpoint unless it has changed since the snapshot, as when another container has taken it.
 func (a *applier) evict(ctx context.Context, e *statev1.Endpoint) error {
 	t := a.Cluster.Tables()
-	if err := a.Cluster.Fresh(ctx); err != nil || t.Endpoint(e.Id).GetIndex() != e.Index {
+	if err := a.Cluster.Fresh(ctx); err != nil {
 		return err
+	}
+	if t.Endpoint(e.Id).GetIndex() != e.Index {
+		return nil
 	}
 	err := a.Agent.IPAM.Delete(ctx, e.Id)
 	if err == nil && e.Service == nil {

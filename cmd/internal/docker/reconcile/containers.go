@@ -23,35 +23,46 @@ func planNames(s *snapshot, c *changes) {
 		}
 	}
 	for _, r := range s.host.endpoints {
-		e, x := r.stored, bySandbox[r.sandbox]
-		if !r.ofDocker() || e == nil {
-			continue
-		}
-		var at inventory.Attachment
-		want := proto.CloneOf(e.Container)
-		if i := slices.IndexFunc(x.Networks, func(at inventory.Attachment) bool { return slices.Contains(e.Ips, at.IP.String()) }); i >= 0 {
-			at = x.Networks[i]
-			if !planIdentity(s.host, r, &x, &at, c) {
-				continue
-			}
-			want = describe(&x, at.Services, e.Container)
-		} else if !s.host.listed || !r.Handover {
-			continue
-		} else if want != nil {
-			want.Unready = true // it has ended, perhaps in a power cut
-		}
-		c.unusable = append(c.unusable, at.Unusable...)
-		if s.rules < convert.ServiceRules { // starting a container must not finish an upgrade
-			at.Aliases, want = slices.DeleteFunc(slices.Clone(at.Aliases), func(name string) bool { return strings.Contains(name, ".") }), e.Container
-		}
-		if !slices.Equal(at.Aliases, e.Aliases) || !proto.Equal(want, e.Container) {
-			c.reports = append(c.reports, report{e.Id, at.Aliases, want})
+		if r.ofDocker() && r.stored != nil {
+			x := bySandbox[r.sandbox]
+			planReport(s, c, r, &x)
 		}
 	}
 	for _, e := range s.host.detached { // a restored backup brings ended containers back as replicas
 		if e.Container.GetName() != "" {
 			c.forget = append(c.forget, e.Id)
 		}
+	}
+}
+
+// planReport plans to update the names and the health of one endpoint. x is zero if no running container has its namespace.
+func planReport(s *snapshot, c *changes, r localEndpoint, x *inventory.Container) {
+	e := r.stored
+	var at inventory.Attachment
+	want := proto.CloneOf(e.Container)
+	i := slices.IndexFunc(x.Networks, func(at inventory.Attachment) bool { return slices.Contains(e.Ips, at.IP.String()) })
+	switch {
+	case i >= 0: // a running container has the address
+		at = x.Networks[i]
+		identified := planIdentity(s.host, r, x, &at, c)
+		if !identified {
+			return
+		}
+		want = describe(x, at.Services, e.Container)
+	case !s.host.listed: // the list of containers is incomplete
+		return
+	case !r.Handover: // the endpoint may not be Docker's
+		return
+	case want != nil: // the container has ended, perhaps in a power cut
+		want.Unready = true
+	}
+	c.unusable = append(c.unusable, at.Unusable...)
+	if s.rules < convert.ServiceRules { // starting a container must not finish an upgrade
+		at.Aliases = slices.DeleteFunc(slices.Clone(at.Aliases), func(name string) bool { return strings.Contains(name, ".") })
+		want = e.Container
+	}
+	if !slices.Equal(at.Aliases, e.Aliases) || !proto.Equal(want, e.Container) {
+		c.reports = append(c.reports, report{e.Id, at.Aliases, want})
 	}
 }
 
@@ -64,39 +75,56 @@ func planMesh(s *snapshot, c *changes) {
 			want[x.Sandbox] = &x
 		}
 	}
-	task := func(x *inventory.Container, stored *statev1.Container) *statev1.Container {
-		now := describe(x, nil, stored)
-		if now != stored {
-			now.Ipv4Only = m.ipv4Only && s.rules >= convert.MeshRules
-		}
-		return now
-	}
 	missing := maps.Clone(want)
 	for _, r := range m.endpoints {
 		if r.Network != m.network.Id || r.Interface != balancer.IngressInterface {
 			continue
 		}
 		delete(missing, r.NetNS)
-		switch x := want[r.NetNS]; {
-		case x == nil && m.listed:
-			c.detach = append(c.detach, r.ID)
-		case x == nil, r.stored == nil: // the agent registers it again
-		case r.stored.Container == nil:
-			c.attach = append(c.attach, attachment{r.ID, r.NetNS, task(x, nil)})
-		default:
-			if now := task(x, r.stored.Container); !proto.Equal(now, r.stored.Container) {
-				c.reports = append(c.reports, report{r.ID, nil, now})
-			}
-		}
+		planMeshEndpoint(s, c, r, want[r.NetNS])
 	}
 	for _, netns := range slices.Sorted(maps.Keys(missing)) {
-		c.attach = append(c.attach, attachment{"", netns, task(want[netns], nil)})
+		c.attach = append(c.attach, attachment{"", netns, describeMeshTask(s, want[netns], nil)})
 	}
-	switch publishes := len(m.services) > 0; {
+	planMeshGateway(s, c)
+}
+
+// planMeshEndpoint handles an existing endpoint on the ingress network. task is nil if no running task needs it.
+func planMeshEndpoint(s *snapshot, c *changes, r localEndpoint, task *inventory.Container) {
+	switch {
+	case task == nil:
+		if s.mesh.listed { // only a complete list shows that no task needs it
+			c.detach = append(c.detach, r.ID)
+		}
+	case r.stored == nil: // the agent registers it again
+	case r.stored.Container == nil: // an earlier pass did not finish attaching it
+		c.attach = append(c.attach, attachment{r.ID, r.NetNS, describeMeshTask(s, task, nil)})
+	default:
+		if now := describeMeshTask(s, task, r.stored.Container); !proto.Equal(now, r.stored.Container) {
+			c.reports = append(c.reports, report{r.ID, nil, now})
+		}
+	}
+}
+
+// describeMeshTask is describe for an endpoint on the ingress network.
+func describeMeshTask(s *snapshot, x *inventory.Container, stored *statev1.Container) *statev1.Container {
+	now := describe(x, nil, stored)
+	if now != stored { // a withdrawn task stays as it is
+		now.Ipv4Only = s.mesh.ipv4Only && s.rules >= convert.MeshRules
+	}
+	return now
+}
+
+// planMeshGateway adds or deletes the host's own endpoint on the ingress network.
+func planMeshGateway(s *snapshot, c *changes) {
+	m := s.mesh
+	publishes := len(m.services) > 0
+	onlyGatewayLeft := len(m.own) == 1 && m.own[0].Host
+	switch {
 	case publishes && s.role.LocalNodeState == "": // the engine has not answered yet
 	case publishes && s.role.Member():
 		c.leaseGateway = !slices.ContainsFunc(m.own, (*statev1.Endpoint).GetHost)
-	case len(m.own) == 1 && m.own[0].Host:
+	case onlyGatewayLeft:
 		c.forget = append(c.forget, m.own[0].Id)
 	}
 }

@@ -100,16 +100,24 @@ func describeContainer(h *hostState, x *inventory.Container, endpoints []localEn
 	if inMesh {
 		c.Ports = append(c.Ports, "those of service "+x.Service)
 	}
-	for key, value := range x.Labels {
-		if !imageIsRead || !policy.IsLabel(key, value) || !inherits(x, image, key) {
-			continue
-		}
-		if c.ImageLabels == nil {
-			c.ImageLabels = policy.Labels{}
-		}
-		c.ImageLabels[key] = value
+	if imageIsRead {
+		c.ImageLabels = inheritedLabels(x, image)
 	}
 	return c
+}
+
+// inheritedLabels returns the valid labels that a container has from its image, or nil.
+func inheritedLabels(x *inventory.Container, image map[string]string) (labels policy.Labels) {
+	for key, value := range x.Labels {
+		if !policy.IsLabel(key, value) || !inherits(x, image, key) {
+			continue
+		}
+		if labels == nil {
+			labels = policy.Labels{}
+		}
+		labels[key] = value
+	}
+	return labels
 }
 
 func hasPolicyLabel(x *inventory.Container) bool {

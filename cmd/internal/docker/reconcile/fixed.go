@@ -83,8 +83,11 @@ func (r *Reconciler) readFixed(ctx context.Context, p *pass) error {
 			f.services = append(f.services, e)
 		}
 	}
-	if len(f.services) > 0 && r.Engine.Get(ctx, "/containers/json?all=1&"+dockerapi.Filters(map[string][]string{"status": {"created", "exited"}}), &f.stopped) != nil {
-		return errNoEngine
+	if len(f.services) > 0 {
+		notRunning := dockerapi.Filters(map[string][]string{"status": {"created", "exited"}})
+		if err := r.Engine.Get(ctx, "/containers/json?all=1&"+notRunning, &f.stopped); err != nil {
+			return errNoEngine
+		}
 	}
 	p.fixed = f
 	return nil

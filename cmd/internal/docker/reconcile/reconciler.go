@@ -194,19 +194,14 @@ func (r *Reconciler) engineChanged(e dockerapi.Event) {
 // repeat runs the passes of a scope. A failure becomes a finding if a later pass fails too, because another host may just be making
 // the same change.
 func (r *Reconciler) repeat(ctx context.Context, s scope) {
-	retry, failing, due := loop.Backoff{Min: retryAfter, Max: resyncEvery}, map[*health.Check]time.Time{}, time.Time{}
+	retry := loop.Backoff{Min: retryAfter, Max: resyncEvery}
+	failingSince := map[*health.Check]time.Time{}
+	var due time.Time
 	loop.Run(ctx, s.Signal, func() time.Duration {
 		p := &pass{due: !time.Now().Before(due)}
 		failed, read := r.reconcile(ctx, s, p)
 		if !p.partial && ctx.Err() == nil {
-			for _, c := range []*health.Check{s.check, networksCheck, labelsCheck} {
-				if failed[c] == nil {
-					delete(failing, c)
-					r.Agent.Health.Set(c, s.check.Name, nil)
-				} else if failing[c] = cmp.Or(failing[c], time.Now()); time.Since(failing[c]) >= retryAfter {
-					r.Agent.Health.Set(c, s.check.Name, errors.New(agent.FirstOf(strings.Split(failed[c].Error(), "\n"), 3)))
-				}
-			}
+			r.reportFailures(s, failed, failingSince)
 			due = time.Now().Add(resyncEvery)
 			if read && len(failed) == 0 {
 				retry.Reset()
@@ -219,6 +214,21 @@ func (r *Reconciler) repeat(ctx context.Context, s scope) {
 		}
 		return time.Until(due)
 	})
+}
+
+// reportFailures updates the findings of a scope after a full pass. since holds when each check began to fail.
+func (r *Reconciler) reportFailures(s scope, failed failures, since map[*health.Check]time.Time) {
+	for _, c := range []*health.Check{s.check, networksCheck, labelsCheck} {
+		if failed[c] == nil {
+			delete(since, c)
+			r.Agent.Health.Set(c, s.check.Name, nil)
+			continue
+		}
+		since[c] = cmp.Or(since[c], time.Now())
+		if time.Since(since[c]) >= retryAfter {
+			r.Agent.Health.Set(c, s.check.Name, errors.New(agent.FirstOf(strings.Split(failed[c].Error(), "\n"), 3)))
+		}
+	}
 }
 
 // reconcile runs one pass, if this host is in a cluster. read is false if the engine has not answered.

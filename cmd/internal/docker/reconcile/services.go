@@ -16,7 +16,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
 	"github.com/overlayd/overlayd/cmd/internal/docker/inventory"
 	"github.com/overlayd/overlayd/cmd/internal/docker/published"
-	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
 	"github.com/overlayd/overlayd/internal/policy/policyfile"
 )

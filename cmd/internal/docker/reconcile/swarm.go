@@ -35,7 +35,7 @@ type swarmReader struct {
 
 	// Only the Swarm's scope uses these.
 	services []dockerapi.Service // of the last list
-	rested   time.Time
+	rested   time.Time           // the earliest time for the next full lists
 	history  history
 	doubts   doubts
 }
@@ -65,7 +65,8 @@ func (r *swarmReader) changing() (ids []string) {
 func (r *swarmReader) list(ctx context.Context, w *swarmState, balanced bool) (err error) {
 	defer func() { r.rested = time.Now().Add(min(max(pollEvery, restFactor*time.Since(w.now)), longestRest)) }()
 	r.services, w.doubts, r.doubts = nil, r.doubts, nil // a failed list confirms nothing
-	if balanced || slices.ContainsFunc(w.endpoints, func(e *statev1.Endpoint) bool { return e.Service != nil || e.Container.GetTask() != "" }) {
+	isServiceOrTask := func(e *statev1.Endpoint) bool { return e.Service != nil || e.Container.GetTask() != "" }
+	if balanced || slices.ContainsFunc(w.endpoints, isServiceOrTask) {
 		err = r.engine.Get(ctx, "/services", &w.services)
 		if err != nil {
 			w.services = nil
@@ -74,23 +75,11 @@ func (r *swarmReader) list(ctx context.Context, w *swarmState, balanced bool) (e
 			w.allTasks = err == nil
 		}
 	}
-	// The last two requests show that a leader has given the lists, and that the engine is still in the same Swarm.
-	var now struct{ ID string }
-	if r.engine.Get(ctx, "/networks", &w.networks) != nil || !r.engine.HasLeader(ctx) || r.engine.Get(ctx, "/swarm", &now) != nil || now.ID != w.id {
+	if err := r.engine.Get(ctx, "/networks", &w.networks); err != nil {
 		return errNoEngine
 	}
-	// An engine that cannot read the Swarm's networks lists only its own, and reports no error.
-	known := map[string]bool{}
-	for _, n := range w.networks {
-		known[n.ID] = true
-	}
-	for _, s := range w.services {
-		for _, at := range s.Networks() {
-			if !known[at.Target] && !r.lacks(ctx, at.Target) {
-				return errNoEngine
-			}
-			known[at.Target] = true
-		}
+	if !r.confirmSwarm(ctx, w.id) || !r.networksComplete(ctx, w) {
+		return errNoEngine
 	}
 	r.services, r.history = w.services, r.history.next(w)
 	w.history = r.history
@@ -100,11 +89,43 @@ func (r *swarmReader) list(ctx context.Context, w *swarmState, balanced bool) (e
 	return nil
 }
 
+// confirmSwarm reports whether a leader has given the lists, and the engine is still in the same Swarm.
+func (r *swarmReader) confirmSwarm(ctx context.Context, id string) bool {
+	if !r.engine.HasLeader(ctx) {
+		return false
+	}
+	var now struct{ ID string }
+	err := r.engine.Get(ctx, "/swarm", &now)
+	return err == nil && now.ID == id
+}
+
+// networksComplete reports whether the list has all of overlayd's networks that services use. An engine that cannot read the Swarm's
+// networks lists only its own, and reports no error.
+func (r *swarmReader) networksComplete(ctx context.Context, w *swarmState) bool {
+	known := map[string]bool{}
+	for _, n := range w.networks {
+		known[n.ID] = true
+	}
+	for _, s := range w.services {
+		for _, at := range s.Networks() {
+			if !known[at.Target] && !r.lacks(ctx, at.Target) {
+				return false
+			}
+			known[at.Target] = true
+		}
+	}
+	return true
+}
+
 // lacks confirms that an ID is not that of a network with our drivers. Even a full list omits predefined networks, such as host.
 func (r *swarmReader) lacks(ctx context.Context, id string) bool {
 	var n dockerapi.Network
 	err := r.engine.Get(ctx, "/networks/"+url.PathEscape(id), &n)
-	return err == nil && n.Driver != dockerapi.StackDriver && n.Driver != dockerapi.NetDriver || dockerapi.IsNotFound(err) && r.engine.Get(ctx, "/swarm", nil) == nil
+	if err == nil {
+		return n.Driver != dockerapi.StackDriver && n.Driver != dockerapi.NetDriver
+	}
+	// "Not found" counts only while the engine can read its Swarm.
+	return dockerapi.IsNotFound(err) && r.engine.Get(ctx, "/swarm", nil) == nil
 }
 
 // poll adds the tasks of some services to w.
