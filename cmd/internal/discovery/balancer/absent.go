@@ -22,23 +22,39 @@ func reportAbsent(ctx context.Context, cp ipam.Cluster, table *endpoint.Table, l
 		return r.Link != endpoint.Absent && !cp.Tables().Endpoint(r.ID).GetContainer().GetUnready()
 	})
 	loop.Until(ctx, time.Second, func() bool {
-		pending = slices.DeleteFunc(pending, func(r *endpoint.Record) (done bool) {
-			now, e, n := table.Get(r.ID), cp.Tables().Endpoint(r.ID), cp.Tables().Network(r.Network)
-			if now == nil || e == nil { // the replica from disk may be too old to have it
-				return now == nil
+		pending = slices.DeleteFunc(pending, func(r *endpoint.Record) bool {
+			current := table.Get(r.ID)
+			if current == nil {
+				return true
 			}
-			c, absent := cmp.Or(e.Container, new(statev1.Container)), now.Link == endpoint.Absent || now.Vacated()
-			balanced := len(state.ServicesOf(e)) > 0 && (n.GetServiceAddresses() || n.GetIngress())
-			if c.Unready == absent || !absent && c.Name != "" || absent && !balanced { // Docker reports its own
-				return !absent
-			}
-			c.Unready = absent
-			update := &statev1.UpdateEndpoint{Id: e.Id, Container: c}
-			if _, err := cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_UpdateEndpoint{UpdateEndpoint: update}}); err != nil {
-				log.Debug("cannot report the state of a replica yet", "endpoint", e.Id, "error", err)
-			}
-			return false
+			return reportPresence(ctx, cp, current, log)
 		})
 		return len(pending) == 0
 	})
+}
+
+// reportPresence marks one replica as unready while its container is absent, and as ready afterwards. done means that the container
+// is back and needs no further report.
+func reportPresence(ctx context.Context, cp ipam.Cluster, r *endpoint.Record, log *slog.Logger) (done bool) {
+	e, n := cp.Tables().Endpoint(r.ID), cp.Tables().Network(r.Network)
+	if e == nil {
+		return false // the cluster's state from disk may be too old to have it
+	}
+	c := cmp.Or(e.Container, new(statev1.Container))
+	absent := r.Link == endpoint.Absent || r.Vacated()
+	balanced := len(state.ServicesOf(e)) > 0 && (n.GetServiceAddresses() || n.GetIngress())
+	switch {
+	case c.Unready == absent: // the cluster is up to date
+		return !absent
+	case !absent && c.Name != "": // the reconciler reports the health of Docker's containers
+		return true
+	case absent && !balanced: // no service sends connections to it
+		return false
+	}
+	c.Unready = absent
+	update := &statev1.UpdateEndpoint{Id: e.Id, Container: c}
+	if _, err := cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_UpdateEndpoint{UpdateEndpoint: update}}); err != nil {
+		log.Debug("cannot report the state of a replica yet", "endpoint", e.Id, "error", err)
+	}
+	return false
 }

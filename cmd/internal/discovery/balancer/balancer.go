@@ -118,50 +118,19 @@ func (b *Balancer) sync(ctx context.Context, netns string) {
 func (b *Balancer) update() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	t, c := b.cp.Tables(), b.agent.Catalog
+	t := b.cp.Tables()
 	self, _ := b.cp.Self()
 	replicaLost := self != "" && t.Index() == 0
-	want, before := map[sidecar.Key]*spec{}, b.specs
-	onHost := map[uint32]*balance.Services{}
-	b.specs, b.watched = map[string]*spec{}, map[string]bool{}
-	for _, id := range c.Networks() {
-		n, records := t.Network(id), b.agent.Table.On(id)
-		gateway := n.GetWayOut() && slices.ContainsFunc(t.Endpoints(id, self), (*statev1.Endpoint).GetHost)
-		if n == nil || len(records) == 0 && !gateway {
-			continue
-		}
-		services := c.Services(n)
-		for i, s := range services {
-			services[i].ClientNode = self
-			for _, r := range s.Replicas {
-				b.watched[r.Node] = true
-			}
-		}
-		var s *spec
-		if n.Ingress {
-			s = meshSpec(n, services, before[id])
-		} else {
-			s = clientSpec(services)
-		}
-		if old := before[id]; old != nil && reflect.DeepEqual(old.Services, s.Services) {
-			s = old // an unchanged pointer does not wake the sidecars
-		}
-		b.specs[id] = s
-		if gateway {
-			onHost[n.Vni] = &s.Services
-		}
-		for _, r := range records {
-			if r.Link == endpoint.Up && !n.Ingress {
-				want[keyOf(r)] = s
-			}
-		}
+
+	inContainers, onHost := b.planNetworks(t, self)
+	b.addTasks(inContainers)
+	b.tables.Update(inContainers)
+
+	if self != "" {
+		b.MembershipLost = false
 	}
-	b.addTasks(want)
-	delete(b.watched, self)
-	b.tables.Update(want)
-	b.MembershipLost = b.MembershipLost && self == ""
 	if b.MembershipLost || replicaLost {
-		return nil // the host keeps its rules, which may close ports
+		return nil // the services are unknown, so the host keeps its rules, which may close ports
 	}
 	ClosePorts(onHost, t, self, b.InSwarm != nil && b.InSwarm())
 	err := b.host.SetServices(onHost)
@@ -170,6 +139,56 @@ func (b *Balancer) update() error {
 	}
 	b.agent.Health.Set(rulesCheck, "", err)
 	return err
+}
+
+// planNetworks returns the rules for the clients of services: for each container's table, and for the host by VNI. It rebuilds
+// b.specs and b.watched. The caller holds b.mu.
+func (b *Balancer) planNetworks(t *state.Replica, self string) (map[sidecar.Key]*spec, map[uint32]*balance.Services) {
+	inContainers := map[sidecar.Key]*spec{}
+	onHost := map[uint32]*balance.Services{}
+	previous := b.specs
+	b.specs, b.watched = map[string]*spec{}, map[string]bool{}
+	for _, id := range b.agent.Catalog.Networks() {
+		n, records := t.Network(id), b.agent.Table.On(id)
+		hasGateway := n.GetWayOut() && slices.ContainsFunc(t.Endpoints(id, self), (*statev1.Endpoint).GetHost)
+		usedHere := len(records) > 0 || hasGateway
+		if n == nil || !usedHere {
+			continue
+		}
+		s := b.planNetwork(n, self, previous[id])
+		b.specs[id] = s
+		if hasGateway {
+			onHost[n.Vni] = &s.Services
+		}
+		for _, r := range records {
+			if r.Link == endpoint.Up && !n.Ingress { // addTasks handles the ingress network
+				inContainers[keyOf(r)] = s
+			}
+		}
+	}
+	delete(b.watched, self)
+	return inContainers, onHost
+}
+
+// planNetwork returns the rules for the clients on one network, and adds the nodes of its replicas to b.watched.
+func (b *Balancer) planNetwork(n *statev1.Network, self string, previous *spec) *spec {
+	services := b.agent.Catalog.Services(n)
+	for i, s := range services {
+		services[i].ClientNode = self
+		for _, r := range s.Replicas {
+			b.watched[r.Node] = true
+		}
+	}
+	var next *spec
+	if n.Ingress {
+		next = meshSpec(n, services, previous)
+	} else {
+		next = clientSpec(services)
+	}
+	if previous != nil && reflect.DeepEqual(previous.Services, next.Services) {
+		return previous // an unchanged pointer does not wake the sidecars
+	}
+	return next
 }
 
 // addTasks adds the tables of the tasks on the ingress network. A task whose service is unknown has all ports closed there.

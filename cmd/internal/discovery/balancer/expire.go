@@ -48,7 +48,8 @@ func expire(ctx context.Context, cp ipam.Cluster, c *catalog.Catalog, log *slog.
 			all = append(all, c.Services(cp.Tables().Network(id))...)
 		}
 		for _, id := range unused.due(time.Now(), all) {
-			if _, err := cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_RemoveEndpoint{RemoveEndpoint: &statev1.RemoveEndpoint{Id: id}}}); err != nil {
+			remove := &statev1.RemoveEndpoint{Id: id}
+			if _, err := cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_RemoveEndpoint{RemoveEndpoint: remove}}); err != nil {
 				log.Debug("cannot delete an unused service yet", "service", id, "error", err)
 			}
 		}

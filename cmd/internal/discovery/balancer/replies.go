@@ -61,7 +61,8 @@ func replyRouting(t *balance.Task) (rules map[replyRule]bool, routes map[replyRo
 		routes[replyRoute{family: family, table: unmarkedTable}] = true
 		rules[replyRule{family: family, priority: sourcePriority, table: unmarkedTable, source: netip.PrefixFrom(a, a.BitLen())}] = true
 		if len(udp) > 0 {
-			rules[replyRule{family: family, priority: udpPriority, table: unmarkedTable, udpPorts: netlink.RulePortRange{Start: slices.Min(udp), End: slices.Max(udp)}}] = true
+			ports := netlink.RulePortRange{Start: slices.Min(udp), End: slices.Max(udp)}
+			rules[replyRule{family: family, priority: udpPriority, table: unmarkedTable, udpPorts: ports}] = true
 		}
 		for _, h := range t.Hosts {
 			if i := slices.IndexFunc(h.Addresses, own.Contains); i >= 0 {
@@ -93,39 +94,12 @@ func (r replyRoute) netlink(device int) *netlink.Route {
 	return &netlink.Route{Table: r.table, Dst: lookup.Network(netip.PrefixFrom(all, 0)), Gw: r.via.AsSlice(), LinkIndex: device, Protocol: replyProtocol}
 }
 
-// routeReplies makes the calling thread's namespace match replyRouting.
+// routeReplies makes the calling thread's namespace match replyRouting. It continues after a failed change, and returns the first error.
 func routeReplies(t *balance.Task) error {
 	rules, routes := replyRouting(t)
-	var errs []error
-	for _, family := range []int{unix.AF_INET, unix.AF_INET6} {
-		have, _ := netlink.RuleList(family) // a kernel may lack IPv6 or policy routing; adding a rule then fails too
-		for _, r := range have {
-			found := replyRule{family: family, priority: r.Priority, table: r.Table, mark: r.Mark}
-			if r.Src != nil {
-				found.source = lookup.Destination(&netlink.Route{Dst: r.Src})
-			}
-			if r.Sport != nil {
-				found.udpPorts = *r.Sport
-			}
-			if r.Protocol == replyProtocol && !rules[found] {
-				errs = append(errs, netlink.RuleDel(found.netlink()))
-			} else if r.Protocol == replyProtocol {
-				delete(rules, found)
-			}
-		}
-	}
-	have, err := netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Protocol: replyProtocol}, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_PROTOCOL)
-	if !errors.Is(err, netlink.ErrDumpInterrupted) {
-		errs = append(errs, err)
-	}
-	for _, r := range have {
-		via, _ := netip.AddrFromSlice(r.Gw)
-		found := replyRoute{r.Family, r.Table, via.Unmap()}
-		if !routes[found] {
-			errs = append(errs, netlink.RouteDel(found.netlink(r.LinkIndex)))
-		}
-		delete(routes, found)
-	}
+	errs := slices.Concat(pruneRules(unix.AF_INET, rules), pruneRules(unix.AF_INET6, rules), pruneRoutes(routes))
+
+	// The maps now hold only what the kernel lacks.
 	if len(routes) > 0 {
 		device, err := netlink.LinkByName(t.Device)
 		if err != nil {
@@ -144,6 +118,46 @@ func routeReplies(t *balance.Task) error {
 		return fmt.Errorf("writing the routes for replies to clients, which need policy routing in the kernel: %w", errs[i])
 	}
 	return nil
+}
+
+// pruneRules deletes overlayd's reply rules that are not wanted. It takes the rules that exist out of wanted.
+func pruneRules(family int, wanted map[replyRule]bool) (errs []error) {
+	have, _ := netlink.RuleList(family) // a kernel may lack IPv6 or policy routing; adding a rule then fails too
+	for _, r := range have {
+		if r.Protocol != replyProtocol {
+			continue // not overlayd's
+		}
+		found := replyRule{family: family, priority: r.Priority, table: r.Table, mark: r.Mark}
+		if r.Src != nil {
+			found.source = lookup.Destination(&netlink.Route{Dst: r.Src})
+		}
+		if r.Sport != nil {
+			found.udpPorts = *r.Sport
+		}
+		if !wanted[found] {
+			errs = append(errs, netlink.RuleDel(found.netlink()))
+		}
+		delete(wanted, found)
+	}
+	return errs
+}
+
+// pruneRoutes deletes overlayd's reply routes that are not wanted, in all tables. It takes the routes that exist out of wanted.
+func pruneRoutes(wanted map[replyRoute]bool) (errs []error) {
+	filter := &netlink.Route{Protocol: replyProtocol}
+	have, err := netlink.RouteListFiltered(netlink.FAMILY_ALL, filter, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_PROTOCOL)
+	if !errors.Is(err, netlink.ErrDumpInterrupted) {
+		errs = append(errs, err)
+	}
+	for _, r := range have {
+		via, _ := netip.AddrFromSlice(r.Gw)
+		found := replyRoute{r.Family, r.Table, via.Unmap()}
+		if !wanted[found] {
+			errs = append(errs, netlink.RouteDel(found.netlink(r.LinkIndex)))
+		}
+		delete(wanted, found)
+	}
+	return errs
 }
 
 // defaultSources returns balance.Task.DefaultSources for the calling thread's namespace.

@@ -92,21 +92,10 @@ func (t *task) setRelays(want *balance.Task, six netip.Addr) (problem error) {
 		if listens(six) {
 			continue
 		}
-		var err error
-		switch {
-		case want.ClientAddress:
-			err = errors.New("an IPv4 socket cannot show the address of an IPv6 client")
-		case t.relays[key] == nil && len(t.relays) >= mostRelays:
-			err = fmt.Errorf("overlayd relays at most %d ports of a task", mostRelays)
-		case t.relays[key] == nil:
-			var r *relay.Relay
-			r, err = relay.Start(protocolName(p.Protocol), six, t.dialer(p.Protocol, netip.AddrPortFrom(four, p.Target)), t.flows)
-			if err == nil {
-				t.relays[key] = r
-			}
-		}
+		err := t.ensureRelay(want, key, six)
 		if err == nil {
-			want.Relayed[p], err = t.relays[key].Port, t.relays[key].TakeError()
+			want.Relayed[p] = t.relays[key].Port
+			err = t.relays[key].TakeError()
 		}
 		if err != nil && problem == nil && listens(four) {
 			problem = fmt.Errorf("it listens on port %d/%s only with IPv4, and %w", p.Target, protocolName(p.Protocol), err)
@@ -119,6 +108,25 @@ func (t *task) setRelays(want *balance.Task, six netip.Addr) (problem error) {
 		}
 	}
 	return problem
+}
+
+// ensureRelay starts the relay from the task's IPv6 address to a port of its IPv4 address, unless it runs.
+func (t *task) ensureRelay(want *balance.Task, port balance.Port, six netip.Addr) error {
+	switch {
+	case want.ClientAddress:
+		return errors.New("an IPv4 socket cannot show the address of an IPv6 client")
+	case t.relays[port] != nil:
+		return nil
+	case len(t.relays) >= mostRelays:
+		return fmt.Errorf("overlayd relays at most %d ports of a task", mostRelays)
+	}
+	target := netip.AddrPortFrom(want.Addresses[0].Addr(), port.Target)
+	r, err := relay.Start(protocolName(port.Protocol), six, t.dialer(port.Protocol, target), t.flows)
+	if err != nil {
+		return err
+	}
+	t.relays[port] = r
+	return nil
 }
 
 func protocolName(protocol byte) string {

@@ -40,7 +40,10 @@ func (x index) set(e *statev1.Endpoint, add bool, names ...string) {
 		}
 		if add {
 			x[k][e.Id] = e
-		} else if delete(x[k], e.Id); len(x[k]) == 0 {
+			continue
+		}
+		delete(x[k], e.Id)
+		if len(x[k]) == 0 {
 			delete(x, k)
 		}
 	}

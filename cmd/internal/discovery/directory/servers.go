@@ -34,8 +34,8 @@ type Servers struct {
 	Bridges *plugin.Bridges
 
 	replica  *state.Replica
-	early    func(network string) bool
-	answered answered // on those networks
+	early    func(network string) bool // reports whether a network existed before cluster version 4
+	answered answered                  // the names that were resolved on such networks; see zone.Owns
 	catalog  *catalog.Catalog
 	home     uint64 // ID of the host's network namespace
 	log      *slog.Logger
@@ -154,43 +154,72 @@ func (s *Servers) SetClients(records []*endpoint.Record) {
 	if s.forwarder == nil || s.stopped {
 		return
 	}
-	all := &clients{byEndpoint: make(map[string]*client, len(records)), provisional: map[[2]string]*client{}, permitted: map[string][]string{}}
+	attached := slices.DeleteFunc(slices.Clone(records), func(r *endpoint.Record) bool {
+		return r.Vacated() || r.Link == endpoint.None
+	})
+	s.clients.Store(indexClients(attached))
+	if s.Fronts != nil {
+		s.Fronts.set.Update(s.wantedFronts(attached))
+	}
+	s.files.Set(s.resolversByNamespace(attached), s.forwarder.Search())
+}
+
+// indexClients groups endpoints by their container, so that a query from any of them may ask for names on all its networks.
+func indexClients(records []*endpoint.Record) *clients {
+	all := &clients{
+		byEndpoint:  make(map[string]*client, len(records)),
+		provisional: map[[2]string]*client{},
+		permitted:   map[string][]string{},
+	}
 	containers := make(map[endpoint.Container]*client, len(records))
-	resolvers := make(map[string][]netip.Addr, len(records))
-	fronts := map[sidecar.Key]frontSpec{}
 	for _, r := range records {
-		if r.Vacated() || r.Link == endpoint.None {
-			continue
-		}
 		c := containers[r.Container()]
 		if c == nil {
 			c = &client{path: r.Path(), namespace: r.Namespace, docker: r.Handover}
 			containers[r.Container()] = c
 		}
-		c.networks, all.byEndpoint[r.ID] = append(c.networks, r.Network), c
+		c.networks = append(c.networks, r.Network)
+		all.byEndpoint[r.ID] = c
 		if r.Provisional {
 			for _, ip := range r.IPs {
 				all.provisional[[2]string{r.Network, ip}] = c
 			}
 		}
-		if r.Handover && r.Link == endpoint.Up && len(r.IPs) > 0 && s.servers[r.Network] != nil {
-			key, swarm := sidecar.Key{Path: r.NetNS}, s.replica.Network(r.Network).GetDocker().GetSwarm() != ""
-			if _, has := fronts[key]; !has || !swarm {
-				fronts[key] = frontSpec{r.Network, convert.Addrs(r.IPs)[0], swarm}
-			}
-		}
 		if len(r.AllowAddresses) > 0 {
 			all.permitted[r.Network] = append(all.permitted[r.Network], r.ID)
 		}
-		if a := ResolverOf(r); s.servers[r.Network] != nil && !slices.Contains(resolvers[r.NetNS], a) {
+	}
+	return all
+}
+
+// wantedFronts returns one front for each Docker container on a network with a server. If the container has several such networks,
+// one that no Swarm has created takes precedence.
+func (s *Servers) wantedFronts(records []*endpoint.Record) map[sidecar.Key]frontSpec {
+	fronts := map[sidecar.Key]frontSpec{}
+	for _, r := range records {
+		runsInDocker := r.Handover && r.Link == endpoint.Up
+		if !runsInDocker || len(r.IPs) == 0 || s.servers[r.Network] == nil {
+			continue
+		}
+		key := sidecar.Key{Path: r.NetNS}
+		ofSwarm := s.replica.Network(r.Network).GetDocker().GetSwarm() != ""
+		if _, has := fronts[key]; !has || !ofSwarm {
+			fronts[key] = frontSpec{r.Network, convert.Addrs(r.IPs)[0], ofSwarm}
+		}
+	}
+	return fronts
+}
+
+// resolversByNamespace returns the addresses of the running servers that each namespace can reach.
+func (s *Servers) resolversByNamespace(records []*endpoint.Record) map[string][]netip.Addr {
+	resolvers := make(map[string][]netip.Addr, len(records))
+	for _, r := range records {
+		a := ResolverOf(r)
+		if s.servers[r.Network] != nil && !slices.Contains(resolvers[r.NetNS], a) {
 			resolvers[r.NetNS] = append(resolvers[r.NetNS], a)
 		}
 	}
-	s.clients.Store(all)
-	if s.Fronts != nil {
-		s.Fronts.set.Update(fronts)
-	}
-	s.files.Set(resolvers, s.forwarder.Search())
+	return resolvers
 }
 
 // ResolverOf returns the address at which a container finds the DNS server of an endpoint's network.

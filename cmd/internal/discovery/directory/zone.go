@@ -162,7 +162,14 @@ func (z zone) Owns(from netip.Addr, name string) bool {
 	}
 	return slices.ContainsFunc(z.networks(from), func(n *statev1.Network) bool {
 		short := withoutNetwork(name, n)
-		return short != name && !strings.Contains(strings.TrimPrefix(short, tasks), ".") && (!z.early(n.Id) || !isTopLevel(n.Name) || z.answered.has(n.Id, short))
+		inNetworkDomain := short != name && !strings.Contains(strings.TrimPrefix(short, tasks), ".")
+		if !inNetworkDomain {
+			return false
+		}
+		if z.early(n.Id) && isTopLevel(n.Name) {
+			return z.answered.has(n.Id, short)
+		}
+		return true
 	})
 }
 

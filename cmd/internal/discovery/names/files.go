@@ -75,7 +75,37 @@ func netnsName(ns string) (string, bool) {
 func (f *Files) Set(resolvers map[string][]netip.Addr, search []string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	want := make(map[string]string, len(resolvers))
+	want := fileContents(resolvers, search)
+	now := time.Now()
+	for name := range f.have {
+		if want[name] != "" {
+			continue
+		}
+		err := f.remove(name)
+		f.health.Set(fileFailed, name, err, "netns", name)
+		if err == nil {
+			delete(f.have, name)
+		}
+	}
+	for name, text := range want {
+		old := f.have[name]
+		retryDue := !old.retry.IsZero() && now.After(old.retry)
+		if old.text == text && !retryDue {
+			continue
+		}
+		err := f.write(name, text)
+		f.health.Set(fileFailed, name, err, "netns", name)
+		next := written{text: text}
+		if err != nil {
+			next.retry = now.Add(retryFiles)
+		}
+		f.have[name] = next
+	}
+}
+
+// fileContents returns the resolv.conf of each named namespace, by its name.
+func fileContents(resolvers map[string][]netip.Addr, search []string) map[string]string {
+	texts := make(map[string]string, len(resolvers))
 	var last []netip.Addr // nearly all namespaces have the same resolvers
 	text := content(last, search)
 	for ns, servers := range resolvers {
@@ -83,29 +113,10 @@ func (f *Files) Set(resolvers map[string][]netip.Addr, search []string) {
 			last, text = servers, content(servers, search)
 		}
 		if name, ok := netnsName(ns); ok {
-			want[name] = text
+			texts[name] = text
 		}
 	}
-	now := time.Now()
-	for name := range f.have {
-		if want[name] == "" {
-			err := f.remove(name)
-			f.health.Set(fileFailed, name, err, "netns", name)
-			if err == nil {
-				delete(f.have, name)
-			}
-		}
-	}
-	for name, text := range want {
-		if old := f.have[name]; old.text != text || !old.retry.IsZero() && now.After(old.retry) {
-			next, err := written{text: text}, f.write(name, text)
-			f.health.Set(fileFailed, name, err, "netns", name)
-			if err != nil {
-				next.retry = now.Add(retryFiles)
-			}
-			f.have[name] = next
-		}
-	}
+	return texts
 }
 
 func content(servers []netip.Addr, search []string) string {

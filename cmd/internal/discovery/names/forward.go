@@ -6,11 +6,9 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"net"
 	"net/netip"
 	"os"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -81,7 +79,8 @@ func (f *Forwarder) read() {
 	if err != nil {
 		now = nil
 	}
-	if f.stamp != nil && now != nil && os.SameFile(f.stamp, now) && f.stamp.ModTime().Equal(now.ModTime()) && f.stamp.Size() == now.Size() {
+	sameFile := f.stamp != nil && now != nil && os.SameFile(f.stamp, now)
+	if sameFile && f.stamp.ModTime().Equal(now.ModTime()) && f.stamp.Size() == now.Size() {
 		return
 	}
 	data, err := os.ReadFile(f.file)
@@ -188,70 +187,6 @@ func (f *Forwarder) limit(ctx context.Context, client netip.Addr, d time.Duratio
 		f.refused.unanswered.Add(1)
 	}
 	return r, err
-}
-
-// askInTurn asks the next resolver whenever one fails or is slow, and returns the first good answer, however late. The other
-// exchanges end with ctx.
-func (f *Forwarder) askInTurn(ctx context.Context, servers []netip.Addr, q *dns.Msg, protocol string) (refusal *dns.Msg, err error) {
-	type result struct {
-		server int
-		*dns.Msg
-		err  error
-		took time.Duration
-	}
-	results, open := make(chan result, len(servers)), map[int]bool{}
-	outcomes := map[int]upstream.Outcome{}
-	defer func() {
-		for i, o := range outcomes {
-			f.tally.Count(time.Now(), servers[i], strings.ToLower(q.Question[0].Name), o, err != nil)
-		}
-	}()
-	for next := 0; next < len(servers) || len(open) > 0; {
-		if i := next; i < len(servers) {
-			open[i], next = true, i+1
-			go func() { // exchange
-				begin := time.Now()
-				r, err := exchange(ctx, q.Copy(), func() (net.Conn, error) {
-					return new(net.Dialer).DialContext(ctx, protocol, net.JoinHostPort(servers[i].String(), "53"))
-				})
-				results <- result{i, r, err, time.Since(begin)}
-			}()
-		}
-		select {
-		case <-time.After(tryTime):
-			if refusal != nil && next == len(servers) {
-				return refusal, nil
-			}
-		case r := <-results:
-			if errors.Is(ctx.Err(), context.Canceled) {
-				return nil, ctx.Err()
-			}
-			delete(open, r.server)
-			f.note(servers[r.server], r.err)
-			switch {
-			case r.err != nil:
-				err, outcomes[r.server] = r.err, upstream.Unanswered
-			case r.Rcode == dns.RcodeServerFailure, r.Rcode == dns.RcodeRefused, r.Rcode == dns.RcodeNotImplemented:
-				refusal, outcomes[r.server] = r.Msg, upstream.Failed // another resolver may still succeed
-			default:
-				outcomes[r.server] = upstream.Answered
-				if r.took >= tryTime/2 { // the earliest repetition in exchange
-					outcomes[r.server] = upstream.Late
-				}
-				for i := range open {
-					if i < r.server {
-						f.note(servers[i], errOvertaken)
-						outcomes[i] = upstream.Unanswered
-					}
-				}
-				return r.Msg, nil
-			}
-		}
-	}
-	if refusal != nil {
-		return refusal, nil
-	}
-	return nil, err
 }
 
 // answer rewrites the upstream response r to match the client's query q.

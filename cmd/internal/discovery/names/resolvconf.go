@@ -32,23 +32,9 @@ func parseResolvConf(data []byte) resolvConf {
 		}
 		switch f[0] {
 		case "nameserver":
-			a, err := netip.ParseAddr(f[1])
-			if err != nil || len(out.servers) == maxResolvers {
-				continue
-			}
-			a = a.Unmap()
-			if !a.IsUnspecified() && !a.IsMulticast() && !slices.Contains(out.servers, a) {
-				out.servers = append(out.servers, a)
-			}
+			out.addServer(f[1])
 		case "domain", "search": // the last one counts
-			out.search = nil
-			length := 0
-			for _, d := range f[1:] {
-				d = strings.TrimSuffix(d, ".")
-				if isDomain(d) && length+len(d) < maxSearch {
-					out.search, length = append(out.search, d), length+len(d)
-				}
-			}
+			out.search = searchDomains(f[1:])
 		}
 	}
 	if len(out.servers) == 0 {
@@ -57,10 +43,37 @@ func parseResolvConf(data []byte) resolvConf {
 	return out
 }
 
+// addServer adds a resolver, unless its address is unusable or repeated, or the list is full.
+func (c *resolvConf) addServer(text string) {
+	a, err := netip.ParseAddr(text)
+	if err != nil || len(c.servers) == maxResolvers {
+		return
+	}
+	a = a.Unmap()
+	if !a.IsUnspecified() && !a.IsMulticast() && !slices.Contains(c.servers, a) {
+		c.servers = append(c.servers, a)
+	}
+}
+
+// searchDomains returns the valid domains that fit into maxSearch.
+func searchDomains(words []string) (domains []string) {
+	length := 0
+	for _, word := range words {
+		domain := strings.TrimSuffix(word, ".")
+		if isDomain(domain) && length+len(domain) < maxSearch {
+			domains = append(domains, domain)
+			length += len(domain)
+		}
+	}
+	return domains
+}
+
 // isDomain reports whether s can be written into a resolv.conf as a domain.
 func isDomain(s string) bool {
 	const longest = 253
 	return s != "" && len(s) <= longest && !strings.ContainsFunc(s, func(r rune) bool {
-		return !('a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9' || r == '-' || r == '_' || r == '.')
+		letter := 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z'
+		digit := '0' <= r && r <= '9'
+		return !letter && !digit && !strings.ContainsRune("-_.", r)
 	})
 }

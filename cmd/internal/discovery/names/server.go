@@ -164,7 +164,7 @@ func (s *Server) answer(client netip.Addr, q *dns.Msg, protocol string) *dns.Msg
 		return reply(q, dns.RcodeBadVers)
 	}
 	question := q.Question[0]
-	upstream, proxied := s.directory.(proxy)
+	_, proxied := s.directory.(proxy)
 	if question.Qclass != dns.ClassINET && !proxied {
 		return reply(q, dns.RcodeRefused)
 	}
@@ -180,9 +180,14 @@ func (s *Server) answer(client netip.Addr, q *dns.Msg, protocol string) *dns.Msg
 		// Not REFUSED: musl ends its search list at that, before it has asked for the bare name of an endpoint.
 		return explained(closed(reply(q, dns.RcodeNameError)), dns.ExtendedErrorCodeProhibited, "the network is internal")
 	}
+	return s.answerFromUpstream(client, q, name, protocol)
+}
+
+// answerFromUpstream passes a query to the server behind a proxy, or else to the host's resolvers.
+func (s *Server) answerFromUpstream(client netip.Addr, q *dns.Msg, name, protocol string) *dns.Msg {
 	var r *dns.Msg
 	var err error
-	if proxied {
+	if upstream, proxied := s.directory.(proxy); proxied {
 		r, err = s.forwarder.limit(s.ctx, upstream.Client(), upstreamTime, func(ctx context.Context) (*dns.Msg, error) {
 			return exchange(ctx, q, func() (net.Conn, error) { return upstream.DialUpstream(protocol) })
 		})

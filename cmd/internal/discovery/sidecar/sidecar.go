@@ -132,8 +132,11 @@ func (s *Set[T]) run(key Key, c *sidecar[T]) {
 		}
 		if unwanted || closed {
 			here.leave(unwanted)
-		} else if err = here.enter(key, s.Open); here.worker != nil {
-			err = here.worker.Apply(want)
+		} else {
+			err = here.enter(key, s.Open)
+			if here.worker != nil {
+				err = here.worker.Apply(want)
+			}
 		}
 		s.Report(key, err)
 
