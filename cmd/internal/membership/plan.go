@@ -59,7 +59,8 @@ func Plan(list List, members []Member) (steps []Step) {
 		if !h.foreign && !admitted[h.ID] {
 			steps = append(steps, h.step(Admit))
 		}
-		if h.gone && !h.Manager && !h.Voter && !h.Self {
+		worker := !h.Manager && !h.Voter // its removal cannot cost the quorum
+		if h.gone && worker && !h.Self {
 			steps = append(steps, h.step(Remove))
 		}
 		if address, subnets := Differs(h.node, h.Member); address || subnets {
@@ -82,7 +83,9 @@ func Plan(list List, members []Member) (steps []Step) {
 
 // Differs reports what a member has to take over from its node. A host may call it for itself, without a leader.
 func Differs(n Node, m Member) (address, subnets bool) {
-	return n.Address.IsValid() && !slices.Contains(m.Addresses, n.Address), n.Subnets != nil && m.Subnets != nil && !slices.Equal(n.Subnets, m.Subnets)
+	address = n.Address.IsValid() && !slices.Contains(m.Addresses, n.Address)
+	subnets = n.Subnets != nil && m.Subnets != nil && !slices.Equal(n.Subnets, m.Subnets)
+	return address, subnets
 }
 
 // match finds the node of each member.
@@ -96,8 +99,11 @@ func match(list List, members []Member) []host {
 		h := host{Member: m}
 		h.node, h.listed = nodes[m.ID]
 		h.foreign = !h.listed && !names[m.Name] && !admitted[m.ID]
-		expected := names[m.Name] && (m.Down == 0 || m.Age < identifyTime) || m.Down == 0 && m.Unlisted < list.Grace
-		h.gone = admitted[m.ID] && !h.listed && !expected
+		// A node has the member's name, and the member may yet make itself known there.
+		mayIdentify := names[m.Name] && (m.Down == 0 || m.Age < identifyTime)
+		// The member runs and has only just lost its node, so its host may be registering again.
+		mayRejoin := m.Down == 0 && m.Unlisted < list.Grace
+		h.gone = admitted[m.ID] && !h.listed && !mayIdentify && !mayRejoin
 		hosts[i] = h
 	}
 	return hosts

@@ -45,52 +45,103 @@ func (h host) fit() bool {
 // chosenRoles returns at most one change towards three managers, or towards one in a cluster of fewer nodes. It promotes before it
 // demotes.
 func chosenRoles(hosts []host) []Step {
-	staying, managers, zones := 0, 0, map[string]int{}
-	var own, candidates []host
-	for _, h := range hosts {
-		if h.Manager && !h.Voter && h.Down == 0 {
-			return nil // it is catching up
-		}
-		if !h.gone {
-			staying++
-		}
-		if h.Manager {
-			managers++
-		}
-		if h.Manager && h.fit() {
-			zones[h.node.Zone]++
-		}
-		switch {
-		case h.foreign:
-		case h.Manager:
-			own = append(own, h)
-		case h.fit() && h.Down == 0:
-			candidates = append(candidates, h)
-		}
+	catchingUp := func(h host) bool { return h.Manager && !h.Voter && h.Down == 0 }
+	if slices.ContainsFunc(hosts, catchingUp) {
+		return nil // the last promotion is not complete
 	}
+	c := countRoles(hosts)
 	want := 1
-	if staying >= 3 {
+	if c.staying >= 3 {
 		want = 3
 	}
-	rank := func(h host) []int { // lower is better
-		yes := map[bool]int{true: -1}
-		return []int{yes[h.Down < replaceAfter], yes[h.fit()], yes[h.Down == 0], yes[h.node.ControlPlane], zones[h.node.Zone], yes[h.Leader]}
+
+	if c.managers > want {
+		if len(c.demotable) == 0 {
+			return nil
+		}
+		worst := slices.MaxFunc(c.demotable, c.compare)
+		return []Step{worst.step(Demote)}
 	}
-	better := func(a, b host) int {
-		return cmp.Or(slices.Compare(rank(a), rank(b)), a.node.Created.Compare(b.node.Created), cmp.Compare(a.Name, b.Name))
-	}
-	if managers > want && len(own) > 0 {
-		return []Step{slices.MaxFunc(own, better).step(Demote)}
-	}
-	if len(candidates) == 0 || managers > want || managers == 1 && managers+len(candidates) < want && len(zones) > 0 { // two are worse than one
+	if len(c.promotable) == 0 {
 		return nil
 	}
-	best := slices.MinFunc(candidates, better)
-	rebooting := slices.ContainsFunc(own, func(h host) bool { return h.fit() && h.Down > 0 })
-	if managers < want || slices.ContainsFunc(own, func(h host) bool {
-		return !h.fit() || best.node.ControlPlane && !h.node.ControlPlane && !rebooting
-	}) {
-		return []Step{best.step(Promote)}
+	// Two managers are worse than one, because the loss of either ends the quorum.
+	oneFitManager := c.managers == 1 && len(c.fitManagers) > 0
+	if oneFitManager && c.managers+len(c.promotable) < want {
+		return nil
+	}
+	best := slices.MinFunc(c.promotable, c.compare)
+	if c.managers < want || c.shouldReplaceWith(best) {
+		return []Step{best.step(Promote)} // a later call demotes the manager that it replaces
 	}
 	return nil
+}
+
+// roleCount is what chosenRoles knows of the hosts.
+type roleCount struct {
+	staying     int            // hosts that are not due for removal
+	managers    int            // including those outside the orchestrator
+	fitManagers map[string]int // by zone
+	demotable   []host         // managers that belong to the orchestrator
+	promotable  []host         // workers that belong to the orchestrator, are fit and are up
+}
+
+func countRoles(hosts []host) roleCount {
+	c := roleCount{fitManagers: map[string]int{}}
+	for _, h := range hosts {
+		if !h.gone {
+			c.staying++
+		}
+		if h.Manager {
+			c.managers++
+		}
+		if h.Manager && h.fit() {
+			c.fitManagers[h.node.Zone]++
+		}
+		switch {
+		case h.foreign: // its role never changes
+		case h.Manager:
+			c.demotable = append(c.demotable, h)
+		case h.fit() && h.Down == 0:
+			c.promotable = append(c.promotable, h)
+		}
+	}
+	return c
+}
+
+// compare sorts the better manager first. The first criterion that differs decides.
+func (c roleCount) compare(a, b host) int {
+	return cmp.Or(
+		trueFirst(a.Down < replaceAfter, b.Down < replaceAfter),
+		trueFirst(a.fit(), b.fit()),
+		trueFirst(a.Down == 0, b.Down == 0),
+		trueFirst(a.node.ControlPlane, b.node.ControlPlane),
+		cmp.Compare(c.fitManagers[a.node.Zone], c.fitManagers[b.node.Zone]),
+		trueFirst(a.Leader, b.Leader),
+		a.node.Created.Compare(b.node.Created),
+		cmp.Compare(a.Name, b.Name),
+	)
+}
+
+func trueFirst(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return -1
+	default:
+		return 1
+	}
+}
+
+// shouldReplaceWith reports whether a worker should take the place of a manager.
+func (c roleCount) shouldReplaceWith(worker host) bool {
+	if slices.ContainsFunc(c.demotable, func(h host) bool { return !h.fit() }) {
+		return true
+	}
+	// A manager that is down but fit may be rebooting. The next call would demote it instead of the intended one.
+	if slices.ContainsFunc(c.demotable, func(h host) bool { return h.Down > 0 }) {
+		return false
+	}
+	return worker.node.ControlPlane && slices.ContainsFunc(c.demotable, func(h host) bool { return !h.node.ControlPlane })
 }

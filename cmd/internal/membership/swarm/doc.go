@@ -1,6 +1,7 @@
 // Package swarm makes the cluster's nodes follow those of a Docker Swarm. It is a source for package membership.
 //
-//	match.go     pure: which member runs on which Swarm node, and the list that follows from that
+//	rematch.go   pure: which member runs on which Swarm node
+//	match.go     pure: the list that follows from that
 //	record.go    the Swarm config that stores the setting and the matches, and its copy on disk
 //	source.go    reads the Swarm and asks the members
 //	follower.go  the loop, and which manager acts

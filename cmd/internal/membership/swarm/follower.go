@@ -92,10 +92,22 @@ func (f *Follower) notify() {
 
 // Observe wakes the Follower if an event of the engine concerns it.
 func (f *Follower) Observe(e dockerapi.Event) {
-	// A host that enters a Swarm gets the network "ingress", and may get no other event.
-	if name := e.Actor.Attributes["name"]; e.Type == "" || e.Type == "node" || e.Type == "config" && strings.HasPrefix(name, configName("")) ||
-		e.Type == "network" && e.Action == "create" && name == "ingress" {
+	if concernsMembership(e) {
 		f.notify()
+	}
+}
+
+func concernsMembership(e dockerapi.Event) bool {
+	name := e.Actor.Attributes["name"]
+	switch e.Type {
+	case "", "node":
+		return true
+	case "config":
+		return strings.HasPrefix(name, configName(""))
+	case "network": // a host that enters a Swarm gets the network "ingress", and may get no other event
+		return e.Action == "create" && name == "ingress"
+	default:
+		return false
 	}
 }
 
@@ -131,7 +143,10 @@ func (f *Follower) Run(ctx context.Context) {
 		if err == nil {
 			failing = time.Time{}
 			f.cfg.Health.Set(followCheck, "", nil)
-		} else if failing = cmp.Or(failing, time.Now()); time.Since(failing) > reportAfter && ctx.Err() == nil {
+		} else if failing.IsZero() {
+			failing = time.Now()
+		}
+		if err != nil && time.Since(failing) > reportAfter && ctx.Err() == nil {
 			f.cfg.Health.Set(followCheck, "", errors.New(agent.FirstOf(strings.Split(err.Error(), "\n"), 3)))
 			loop.Sleep(ctx, time.Second)
 		}
@@ -191,7 +206,10 @@ func (f *Follower) pass(ctx context.Context) (v view, err error) {
 	}
 	if r.changed() {
 		err = f.store.write(ctx, r) // its event starts the next pass
-	} else if raft := f.cfg.Cluster.LocalView().GetRaft(); r.Follow && raft.GetLeaderId() != "" && !f.anotherActs(ctx, r.Swarm, raft.LeaderId) {
+		return v, errors.Join(err, f.store.save(r))
+	}
+	raft := f.cfg.Cluster.LocalView().GetRaft()
+	if r.Follow && raft.GetLeaderId() != "" && !f.anotherActs(ctx, r.Swarm, raft.LeaderId) {
 		v.waiting, err = f.reconcile(ctx, &source{store: f.store, census: &f.census, record: r, self: info.NodeID}, raft)
 	} else {
 		f.reconciler.Reset()
@@ -236,7 +254,10 @@ func (f *Follower) anotherActs(ctx context.Context, swarm, leader string) bool {
 	self, _ := f.cfg.Cluster.Self()
 	alive := f.cfg.Cluster.Alive()
 	return self != leader && slices.ContainsFunc(f.cfg.Cluster.Tables().Nodes(), func(x *statev1.Node) (acts bool) {
-		if x.Role != statev1.Role_ROLE_MANAGER || x.Id == self || x.Id != leader && (!alive[x.Id] || leader != "" && x.Id > self) {
+		otherManager := x.Role == statev1.Role_ROLE_MANAGER && x.Id != self
+		comesFirst := leader == "" || x.Id < self
+		hasPriority := x.Id == leader || (alive[x.Id] && comesFirst)
+		if !otherManager || !hasPriority {
 			return false
 		}
 		err := f.cfg.Cluster.AskSwarmNode(ctx, x, func(ctx context.Context, c peerv1connect.SwarmNodeServiceClient) error {

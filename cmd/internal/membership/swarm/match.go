@@ -5,7 +5,6 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/overlayd/overlayd/cmd/internal/membership"
@@ -48,67 +47,6 @@ func (s snapshot) unproven(m membership.Member) bool {
 	return s.nodes[old.Node].manager && old.Proof != proven
 }
 
-// rematch returns the matches after these answers, which are by member ID.
-func (s snapshot) rematch(answers map[string]answer) map[string]match {
-	next, holders, at := map[string]match{}, map[string]membership.Member{}, map[any][]node{}
-	for _, m := range s.members {
-		if old, ok := s.matches[m.ID]; ok {
-			next[m.ID], holders[old.Node] = old, m
-		}
-	}
-	for _, n := range s.nodes {
-		name, _, _ := strings.Cut(strings.ToLower(n.hostname), ".")
-		at[n.address], at[name] = append(at[n.address], n), append(at[name], n)
-	}
-	for _, m := range s.members {
-		old, matched := next[m.ID]
-		var candidates []node
-		evidence := guessed
-		switch a, answered := answers[m.ID]; {
-		case answered && !a.outdated:
-			if n, ok := s.nodes[a.node]; ok {
-				candidates = []node{n}
-				if !n.manager {
-					evidence = claimed
-				}
-			}
-		case answered && !s.nodes[old.Node].ready:
-			for _, address := range m.Addresses {
-				candidates = append(candidates, at[address]...)
-			}
-			candidates = slices.DeleteFunc(candidates, func(n node) bool { return !n.ready })
-		case m.Down > 0 && !matched: // another host may have its address by now, so the name has to agree too
-			candidates = slices.DeleteFunc(slices.Clone(at[m.Name]), func(n node) bool {
-				return n.ready || len(m.Addresses) > 0 && !slices.Contains(m.Addresses, n.address)
-			})
-		}
-		if len(candidates) != 1 {
-			continue
-		}
-		n := candidates[0]
-		switch holder, held := holders[n.id]; {
-		case holder.ID == m.ID:
-			old.Proof = max(old.Proof, evidence)
-			next[m.ID] = old
-			continue
-		case !held:
-		case holder.Down > 0 && !holder.Manager && m.Down == 0 && len(holder.Addresses) == 0: // the host has lost its data directory
-			next[holder.ID] = match{}
-		default:
-			continue
-		}
-		delete(holders, old.Node)
-		next[m.ID], holders[n.id] = match{Node: n.id, Proof: evidence, Address: old.Address}, m
-	}
-	for _, m := range s.members {
-		if x := next[m.ID]; slices.Contains(m.Addresses, s.nodes[x.Node].address) {
-			x.Address = s.nodes[x.Node].address
-			next[m.ID] = x
-		}
-	}
-	return next
-}
-
 // prove records that a member runs on a Swarm manager. Only that member may call it.
 func prove(matches map[string]match, member, node string) {
 	for id, m := range matches {
@@ -147,7 +85,8 @@ func (s snapshot) list() membership.List {
 func successors(matches map[string]match, managers []string) (list membership.List) {
 	for _, id := range slices.Sorted(maps.Keys(matches)) {
 		if m := matches[id]; m.Proof >= claimed && slices.Contains(managers, m.Node) {
-			list.Nodes, list.Admitted = append(list.Nodes, membership.Node{ID: m.Node, Member: id, Role: membership.Manager}), append(list.Admitted, id)
+			list.Nodes = append(list.Nodes, membership.Node{ID: m.Node, Member: id, Role: membership.Manager})
+			list.Admitted = append(list.Admitted, id)
 		}
 	}
 	return list
