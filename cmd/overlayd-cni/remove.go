@@ -56,7 +56,11 @@ func gc(a *skel.CmdArgs) error {
 	var attachments struct {
 		Valid json.RawMessage `json:"cni.dev/valid-attachments"`
 	}
-	if err := json.Unmarshal(a.StdinData, &attachments); err != nil || attachments.Valid != nil && json.Unmarshal(attachments.Valid, &s.ValidAttachments) != nil {
+	err := json.Unmarshal(a.StdinData, &attachments)
+	if err == nil && attachments.Valid != nil {
+		err = json.Unmarshal(attachments.Valid, &s.ValidAttachments)
+	}
+	if err != nil {
 		return decode(a.StdinData, new(config))
 	}
 	if s.Network == "" {
@@ -66,23 +70,41 @@ func gc(a *skel.CmdArgs) error {
 	for _, v := range s.ValidAttachments {
 		valid[attachmentEnd(s.Name, v.ContainerID, v.IfName)] = true
 	}
+	return s.collect(valid)
+}
+
+// collect removes the stale endpoints, except those whose names end in a key of valid.
+//
+// Only the daemon can tell whether a namespace without a path still has processes. So collect leaves such an endpoint alone, and
+// waits up to collectTime for the daemon to remove it.
+func (s *session) collect(valid map[string]bool) error {
 	ctx, cancel := context.WithTimeout(context.Background(), collectTime+delTime)
 	defer cancel()
-	for end := time.Now().Add(collectTime); ; time.Sleep(retryPause) {
-		all, err := s.endpoints(ctx, s.Network, func(name string) bool { return !valid[name[len(name)-len(s.end):]] })
+	unknownToRuntime := func(name string) bool { return !valid[name[len(name)-len(s.end):]] }
+	deadline := time.Now().Add(collectTime)
+	for {
+		candidates, err := s.endpoints(ctx, s.Network, unknownToRuntime)
 		if err != nil {
 			return forgiven("list the endpoints on network "+s.Network+" of overlayd", err)
 		}
-		// Only the daemon can tell whether a namespace without a path still has processes.
-		pending := false
-		err = s.remove(ctx, slices.DeleteFunc(all, func(e *overlaydv1.Endpoint) bool {
-			stale, err := s.isStale(e)
-			pending = pending || errors.Is(err, link.ErrNoNamespace)
-			return !stale
-		}))
-		if err != nil || !pending || time.Now().After(end) {
+		var stale []*overlaydv1.Endpoint
+		waitForDaemon := false
+		for _, e := range candidates {
+			isStale, err := s.isStale(e)
+			if isStale {
+				stale = append(stale, e)
+			}
+			if errors.Is(err, link.ErrNoNamespace) {
+				waitForDaemon = true
+			}
+		}
+		if err := s.remove(ctx, stale); err != nil {
 			return err
 		}
+		if !waitForDaemon || time.Now().After(deadline) {
+			return nil
+		}
+		time.Sleep(retryPause)
 	}
 }
 

@@ -79,8 +79,11 @@ func restartStrays(dir string, subnets, blocks []netip.Prefix, log *slog.Logger)
 			continue
 		}
 		if !l.abandoned() {
-			strays[l.sandbox()], example = true, l.address
-		} else if err := os.Remove(l.file); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			strays[l.sandbox()] = true
+			example = l.address
+			continue
+		}
+		if err := os.Remove(l.file); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("cannot remove the lease of a pod that has ended: %w", err)
 		}
 	}
@@ -107,8 +110,10 @@ func killSandboxes(ids map[string]bool) (killed int) {
 			continue
 		}
 		groups, _ := os.ReadFile(filepath.Join("/proc", e.Name(), "cgroup"))
-		if id := containerOf(groups); id != "" && ids[id] && p.Kill() == nil {
-			killed++
+		if id := containerOf(groups); id != "" && ids[id] {
+			if err := p.Kill(); err == nil {
+				killed++
+			}
 		}
 		_ = p.Release() // it fails only on Windows
 	}

@@ -232,7 +232,9 @@ func closeSubnets(subnets []netip.Prefix) error {
 	}
 	routes, err := route.Main()
 	for _, r := range routes {
-		if to := route.Destination(&r); r.Protocol == closedProtocol && r.Priority == closedMetric && !slices.Contains(subnets, to) {
+		to := route.Destination(&r)
+		own := r.Protocol == closedProtocol && r.Priority == closedMetric
+		if own && !slices.Contains(subnets, to) {
 			err = cmp.Or(err, netlink.RouteDel(closed(to)))
 		}
 	}

@@ -41,8 +41,16 @@ func Uninstall(ctx context.Context, log *slog.Logger) error {
 	for _, dir := range append(runtime.pluginFolders(), pluginDir) {
 		err = errors.Join(err, removePlugins(dir))
 	}
-	err = errors.Join(err, removeHostPorts(ctx, portmap), os.RemoveAll(agentLock))
-	if err := errors.Join(err, netpolicy.RemovePods(netpolicy.PodFile(daemonSocket)), forward.Remove(ctx, nodeRoot), closeSubnets(nil), removeShapers(devices)); err != nil {
+	err = errors.Join(
+		err,
+		removeHostPorts(ctx, portmap),
+		os.RemoveAll(agentLock),
+		netpolicy.RemovePods(netpolicy.PodFile(daemonSocket)),
+		forward.Remove(ctx, nodeRoot),
+		closeSubnets(nil),
+		removeShapers(devices),
+	)
+	if err != nil {
 		return err
 	}
 	log.Info("removed overlayd from this node")

@@ -79,7 +79,10 @@ func (n *Network) Stored(r *endpoint.Record) *statev1.Endpoint {
 
 // Unknown reports whether a record is of a container that Docker has not described yet. Docker does that only after the start.
 func (n *Network) Unknown(r *endpoint.Record) bool {
-	return r.Handover && !r.Vacated() && !r.Identity.Described && r.Workload.Name == "" && n.Stored(r).GetContainer().GetName() == ""
+	if !r.Handover || r.Vacated() {
+		return false // no Docker container uses it
+	}
+	return !r.Identity.Described && r.Workload.Name == "" && n.Stored(r).GetContainer().GetName() == ""
 }
 
 // HasLocalPolicy reports whether a container of this host has a policy of its own, or may have.

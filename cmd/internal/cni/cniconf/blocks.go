@@ -51,7 +51,9 @@ func ofFamily(all []netip.Prefix, ipv4 bool) netip.Prefix {
 // Fits reports whether a prefix can be a block of one of the subnets.
 func Fits(block netip.Prefix, subnets []netip.Prefix) bool {
 	subnet := ofFamily(subnets, block.Addr().Is4())
-	return block == block.Masked() && subnet.Contains(block.Addr()) && block.Bits() > subnet.Bits() && block.Bits() <= block.Addr().BitLen()-leastHostBits
+	inside := subnet.Contains(block.Addr()) && block.Bits() > subnet.Bits()
+	largeEnough := block.Bits() <= block.Addr().BitLen()-leastHostBits
+	return block == block.Masked() && inside && largeEnough
 }
 
 // Find looks for the host's endpoint. It needs no manager.
@@ -85,56 +87,87 @@ func (r *Routed) Choose(ctx context.Context, c *api.Client, list string) error {
 	const another = "make another one: overlayctl network create NAME --internal --subnet 10.42.0.0/16"
 	name, subnet := r.Network.GetName(), ofFamily(r.subnets(), true)
 	bits := max(largestBlock, subnet.Bits()+blocksBits)
-	switch {
-	case r.Network.GetWayOut():
+	if r.Network.GetWayOut() {
 		return fmt.Errorf("network %s has its own egress, but containers on a routed network use their host's: %s", name, another)
-	case !subnet.IsValid() && !strings.Contains(list, ":") || bits > 32-leastHostBits:
+	}
+	givesIPv6 := strings.Contains(list, ":")
+	tooSmall := bits > 32-leastHostBits
+	if (!subnet.IsValid() && !givesIPv6) || tooSmall {
 		return fmt.Errorf("network %s has no IPv4 subnet of /%d or larger to be divided among hosts: %s", name, 32-leastHostBits-blocksBits, another)
 	}
 	want, err := r.parseBlocks(list, bits)
-	if err == nil {
-		err = r.Find(ctx, c)
+	if err != nil {
+		return err
+	}
+	if err := r.Find(ctx, c); err != nil {
+		return err
 	}
 	switch {
-	case err != nil:
-		return err
 	case r.NoIPv6 && ofFamily(want, false).IsValid():
 		return fmt.Errorf("%v is an IPv6 block: leave out either it or --ipv6=false", ofFamily(want, false))
-	case len(r.Blocks) > 0 && convert.Subset(convert.Texts(want), convert.Texts(r.Blocks)) && !(r.NoIPv6 && ofFamily(r.Blocks, false).IsValid()):
+	case r.alreadyHas(want):
 		return nil
 	case r.Host != nil:
 		return fmt.Errorf("this host has the block %s of network %s: to change it, end its containers there and run: overlayctl endpoint rm %s %s",
 			strings.Join(convert.Texts(r.Blocks), " and "), name, name, r.Host.GetId())
 	}
-	taken := map[netip.Prefix]string{} // the managers do not see every overlap with a block of release e12dd05
+
+	taken, err := r.takenBlocks(ctx, c)
+	if err != nil {
+		return err
+	}
+	if len(want) > 0 {
+		return r.takeIfFree(ctx, c, taken, want...)
+	}
+	return r.takeRandom(ctx, c, taken, subnet, bits)
+}
+
+// alreadyHas reports whether the host's existing blocks satisfy a request. want may be empty.
+func (r *Routed) alreadyHas(want []netip.Prefix) bool {
+	unwantedIPv6 := r.NoIPv6 && ofFamily(r.Blocks, false).IsValid()
+	return len(r.Blocks) > 0 && convert.Subset(convert.Texts(want), convert.Texts(r.Blocks)) && !unwantedIPv6
+}
+
+// blockOwners has the node of each allocated block.
+type blockOwners map[netip.Prefix]string
+
+// takenBlocks lists the blocks of all hosts, because the managers do not see every overlap with a block of release e12dd05.
+func (r *Routed) takenBlocks(ctx context.Context, c *api.Client) (blockOwners, error) {
+	taken := blockOwners{}
 	for e, err := range c.Endpoints(ctx, r.Network.GetId(), "") {
 		if err != nil {
-			return err
+			return nil, err
 		}
 		for _, block := range convert.HostBlocks(e, r.subnets()) {
 			taken[block] = e.GetNode()
 		}
 	}
-	try := func(blocks ...netip.Prefix) error {
-		blocks = r.withIPv6(blocks)
-		for other, node := range taken {
-			if slices.ContainsFunc(blocks, other.Overlaps) {
-				return fmt.Errorf("%w: node %s has %v: choose another one, or omit --block to get a free one", errBlockTaken, node, other)
-			}
+	return taken, nil
+}
+
+// takeIfFree allocates blocks with their IPv6 counterpart. The error wraps errBlockTaken if one overlaps with taken.
+func (r *Routed) takeIfFree(ctx context.Context, c *api.Client, taken blockOwners, blocks ...netip.Prefix) error {
+	blocks = r.withIPv6(blocks)
+	for other, node := range taken {
+		if slices.ContainsFunc(blocks, other.Overlaps) {
+			return fmt.Errorf("%w: node %s has %v: choose another one, or omit --block to get a free one", errBlockTaken, node, other)
 		}
-		return r.Take(ctx, c, blocks)
 	}
-	if len(want) > 0 {
-		return try(want...)
-	}
+	return r.Take(ctx, c, blocks)
+}
+
+// takeRandom allocates a free block of a subnet. It skips the first block, from which other containers get their addresses.
+func (r *Routed) takeRandom(ctx context.Context, c *api.Client, taken blockOwners, subnet netip.Prefix, bits int) error {
 	count := 1 << (bits - subnet.Bits())
-	for _, i := range rand.Perm(count - 1) { // other containers get their addresses from the first block
-		err := try(blockAt(subnet, bits, int64(i+1)))
-		if kind, _ := api.Info(err); !errors.Is(err, errBlockTaken) && kind != api.Exists {
+	for _, i := range rand.Perm(count - 1) {
+		err := r.takeIfFree(ctx, c, taken, blockAt(subnet, bits, int64(i+1)))
+		kind, _ := api.Info(err)
+		inUse := errors.Is(err, errBlockTaken) || kind == api.Exists // another host may just have taken it
+		if !inUse {
 			return err
 		}
 	}
-	return fmt.Errorf("all %d blocks of network %s are taken: make a larger network", count-1, name)
+	return fmt.Errorf("all %d blocks of network %s are taken: make a larger network", count-1, r.Network.GetName())
 }
 
 var errBlockTaken = errors.New("the block is taken")

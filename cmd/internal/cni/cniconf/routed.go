@@ -58,6 +58,11 @@ func (r *Routed) Configure(list *List, versions []string) {
 	} else {
 		list.set(ptp, "mtu", r.Host.GetMtu())
 	}
+	r.configureIPAM(list, ptp)
+}
+
+// configureIPAM makes host-local allocate from the host's blocks. It keeps another IPAM plugin, and routes that the operator has set.
+func (r *Routed) configureIPAM(list *List, ptp map[string]any) {
 	var routes []any
 	var ranges [][]map[string]string
 	for _, block := range r.Blocks {
@@ -75,7 +80,8 @@ func (r *Routed) Configure(list *List, versions []string) {
 	setDefault(ipam, "type", "host-local")
 	if ipam["type"] == "host-local" && !r.covers(ipam["ranges"]) {
 		list.set(ipam, "ranges", ranges)
-		if slices.Contains([]string{`[{"dst":"0.0.0.0/0"}]`, `[{"dst":"::/0"}]`, `[{"dst":"0.0.0.0/0"},{"dst":"::/0"}]`}, asJSON(ipam["routes"])) {
+		defaultRoutes := []string{`[{"dst":"0.0.0.0/0"}]`, `[{"dst":"::/0"}]`, `[{"dst":"0.0.0.0/0"},{"dst":"::/0"}]`}
+		if slices.Contains(defaultRoutes, asJSON(ipam["routes"])) {
 			ipam["routes"] = routes // the families may have changed
 		}
 	}

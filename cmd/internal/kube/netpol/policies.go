@@ -30,7 +30,10 @@ func Policy(n *networkingv1.NetworkPolicy, audit bool) policy.Policy {
 	}
 	add := func(d policy.Direction, peers []networkingv1.NetworkPolicyPeer, ports []networkingv1.NetworkPolicyPort) {
 		r := policy.Rule{Peers: convertAll(peers, peer), Ports: convertAll(ports, port)}
-		if understood && p.Isolates[d] && (len(peers) == 0 || r.Peers != nil) && (len(ports) == 0 || r.Ports != nil) { // an empty list means all
+		// An empty list means all. So a rule must be dropped if none of its peers or none of its ports could be converted.
+		lostPeers := len(peers) > 0 && r.Peers == nil
+		lostPorts := len(ports) > 0 && r.Ports == nil
+		if understood && p.Isolates[d] && !lostPeers && !lostPorts {
 			p.Rules[d] = append(p.Rules[d], r)
 		}
 	}
