@@ -115,7 +115,9 @@ func (n *node) report(ctx context.Context, test bool) *peerv1.Report {
 	}
 	r := observe()
 	// A firewall may be large, so a quick snapshot gets it only if there is something to explain.
-	if !test && n.host != nil && (len(r.Symptoms) > 0 || s.Tables.Tracking.Collided > 0 || slices.ContainsFunc(r.Findings, func(f *overlaydv1.Finding) bool { return f.Weight != api.WeightNotice })) {
+	serious := slices.ContainsFunc(r.Findings, func(f *overlaydv1.Finding) bool { return f.Weight != api.WeightNotice })
+	needsExplanation := len(r.Symptoms) > 0 || s.Tables.Tracking.Collided > 0 || serious
+	if !test && n.host != nil && needsExplanation {
 		collect.Details(s)
 		collect.Flows(s)
 		collect.Peers(s, troubled(s.Daemon))

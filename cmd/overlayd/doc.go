@@ -12,7 +12,8 @@
 //
 // Where to look:
 //
-//   - startup and shutdown: command.go (flags), serve.go, late.go (opens the VTEP when the host joins a cluster),
+//   - startup and shutdown: command.go (flags), serve.go (creates the parts), run.go (starts and stops them),
+//     late.go (opens the VTEP when the host joins a cluster),
 //     member.go (cluster components), port.go (other users of the VXLAN port), forward.go (the chain in iptables' FORWARD),
 //     routes.go (what the host's rules protect without containers)
 //   - the local API: node.go, paths.go, live.go; diagnose.go, explain.go and capture.go also query other hosts

@@ -99,9 +99,17 @@ func (f *forwardChain) Run(ctx context.Context) {
 		active := t != nil && !t.None() || f.agent.Health.Text(forwardCheck, "") != ""
 		watch(active && !idle)
 		if again {
-			due = time.Now().Add(loop.UntilWhole(time.Now(), map[bool]time.Duration{false: forwardEvery, true: forwardIdle}[idle]))
+			interval := forwardEvery
+			if idle {
+				interval = forwardIdle
+			}
+			due = time.Now().Add(loop.UntilWhole(time.Now(), interval))
 		}
-		loop.Wait(ctx, f.wake, map[bool]time.Duration{true: max(0, time.Until(due)), false: loop.Idle}[active])
+		pause := loop.Idle
+		if active {
+			pause = max(0, time.Until(due))
+		}
+		loop.Wait(ctx, f.wake, pause)
 	}
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second) // the node may have left just now
 	defer cancel()

@@ -18,7 +18,7 @@ import (
 )
 
 // gcPercent is the default for GOGC. A growing FDB produces three times its size in garbage, so Go's default of 100
-// doubles the memory for a million stations. Frequent collection is cheap here: tables and packet buffers contain no
+// doubles the memory for a million endpoints. Frequent collection is cheap here: tables and packet buffers contain no
 // pointers, and forwarding does not allocate.
 const gcPercent = 25
 

@@ -21,29 +21,41 @@ func (m *member) pools() (out []facts.Pool) {
 		if len(records) == 0 && t.Node(self).GetRole() != statev1.Role_ROLE_MANAGER {
 			continue
 		}
-		for _, u := range ipam.UsageOf(n, func() []*statev1.Endpoint { return t.Endpoints(n.Id, "") }) {
-			if u.Blocks > 0 {
-				out = append(out, facts.Pool{Network: n.Name, Kind: facts.Blocks, Subnet: u.Subnet, Size: u.Blocks, Free: u.FreeBlocks})
-			}
-			if u.Blocks == 0 || u.Containers > 0 {
-				out = append(out, facts.Pool{
-					Network: n.Name, Kind: facts.Addresses, Subnet: u.Subnet, First: u.First, Last: u.Last, Size: u.Size, Free: u.Free,
-					Allowed: u.Allowed, Gateways: u.Gateways, Docker: n.Docker != nil,
-				})
-			}
-		}
+		out = append(out, networkPools(n, func() []*statev1.Endpoint { return t.Endpoints(n.Id, "") })...)
 		for _, r := range records {
-			if !r.Routes() {
-				continue
-			}
-			list, err := cniconf.Read(cmp.Or(r.CNIConfig, cniconf.File(cniconf.Dir, n.Name)))
-			if err != nil {
-				continue // the routed network reports a damaged file
-			}
-			for _, l := range list.Leases() {
-				out = append(out, facts.Pool{Network: n.Name, Kind: facts.OwnBlock, First: l.First, Last: l.Last, Size: l.Size, Free: l.Size - min(l.Used, l.Size), Leases: l.Dir})
+			if r.Routes() {
+				conflist := cmp.Or(r.CNIConfig, cniconf.File(cniconf.Dir, n.Name))
+				out = append(out, ownBlockPools(n.Name, conflist)...)
 			}
 		}
+	}
+	return out
+}
+
+// networkPools returns the pools from which the managers allocate: blocks for hosts, and single addresses for containers.
+func networkPools(n *statev1.Network, endpoints func() []*statev1.Endpoint) (out []facts.Pool) {
+	for _, u := range ipam.UsageOf(n, endpoints) {
+		if u.Blocks > 0 {
+			out = append(out, facts.Pool{Network: n.Name, Kind: facts.Blocks, Subnet: u.Subnet, Size: u.Blocks, Free: u.FreeBlocks})
+		}
+		if u.Blocks == 0 || u.Containers > 0 {
+			out = append(out, facts.Pool{
+				Network: n.Name, Kind: facts.Addresses, Subnet: u.Subnet, First: u.First, Last: u.Last, Size: u.Size, Free: u.Free,
+				Allowed: u.Allowed, Gateways: u.Gateways, Docker: n.Docker != nil,
+			})
+		}
+	}
+	return out
+}
+
+// ownBlockPools returns the pools from which host-local allocates in this host's blocks of a routed network.
+func ownBlockPools(network, conflist string) (out []facts.Pool) {
+	list, err := cniconf.Read(conflist)
+	if err != nil {
+		return nil // the routed network reports a damaged file
+	}
+	for _, l := range list.Leases() {
+		out = append(out, facts.Pool{Network: network, Kind: facts.OwnBlock, First: l.First, Last: l.Last, Size: l.Size, Free: l.Size - min(l.Used, l.Size), Leases: l.Dir})
 	}
 	return out
 }

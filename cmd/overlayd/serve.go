@@ -5,14 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/netip"
 	"os"
-	"strconv"
-	"strings"
 
 	"github.com/coreos/go-systemd/v22/daemon"
-	"golang.org/x/sync/errgroup"
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/overlayd/overlayd/cmd/internal/agent"
 	"github.com/overlayd/overlayd/cmd/internal/apiserver/hostbench"
@@ -22,6 +19,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/overlayd/metrics"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/fdstore"
 	"github.com/overlayd/overlayd/internal/handover"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
@@ -91,6 +89,32 @@ type failure struct{ err error }
 func (e failure) Error() string { return e.err.Error() }
 func (e failure) Unwrap() error { return e.err }
 
+// process holds the parts of the daemon. They are created by a chain of calls: serve, serveVTEP and serveAPI. Each closes its own
+// parts when the next returns, so they are closed in reverse order.
+type process struct {
+	cfg     *config.Config
+	sys     system
+	log     *slog.Logger
+	version *overlaydv1.Version
+
+	// serve sets these.
+	store    *fdstore.Store
+	watchdog *watchdog.Watchdog
+	socket   *api.Socket
+	metrics  *metrics.Server // nil if metrics are off
+
+	// serveVTEP sets these.
+	rules   *ruleset.Applier // nil if the daemon does not manage the host's network
+	tun     *late
+	member  *member                 // nil without a control plane
+	dataErr *controlplane.DataError // why the data directory is unusable, or nil
+
+	// serveAPI sets these.
+	node     *node
+	server   *api.Server
+	registry *prometheus.Registry
+}
+
 // serve starts the daemon, forwards until a signal or an error, and shuts down.
 func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger) (err error) {
 	store, err := fdstore.Open(log)
@@ -107,242 +131,185 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 	if err != nil {
 		return err
 	}
-	dog := watchdog.New(interval, log)
+	p := &process{cfg: cfg, sys: sys, log: log, version: api.BuildVersion(), store: store, watchdog: watchdog.New(interval, log)}
 	// From here on, a signal causes a graceful shutdown, even during startup.
 	ctx, stop := untilSignal(ctx, store)
 	defer stop()
 
 	// Acquire exclusive resources first, so that a second daemon on this host exits before it touches a device.
-	sock, err := api.ListenStored(cfg.Socket, store)
+	p.socket, err = api.ListenStored(cfg.Socket, store)
 	if err != nil {
 		return failure{cfg.At("socket", err)}
 	}
-	defer func() { err = errors.Join(err, sock.Close()) }()
-	var scrape *metrics.Server
+	defer func() { err = errors.Join(err, p.socket.Close()) }()
 	if cfg.Metrics != "" {
-		scrape, err = metrics.Listen(cfg.Metrics)
+		p.metrics, err = metrics.Listen(cfg.Metrics)
 		if err != nil {
 			return failure{cfg.At("metrics", err)}
 		}
-		defer scrape.Close()
+		defer p.metrics.Close()
 	}
-	facts, err := sys.facts()
+	return p.serveVTEP(ctx, stop)
+}
+
+// serveVTEP creates the host's rules, the VTEP and the cluster's components, and continues with serveAPI.
+func (p *process) serveVTEP(ctx context.Context, stopping func()) (err error) {
+	facts, err := p.sys.facts()
 	if err != nil {
 		return err
 	}
-	tunCfg := vtepConfig(cfg, log)
-	tunCfg.Store, tunCfg.Watchdog = store, dog
-	if sys.host != nil {
-		tunCfg.Rules = ruleset.New(log)
-		defer func() { err = errors.Join(err, tunCfg.Rules.Close()) }()
+	tunCfg := vtepConfig(p.cfg, p.log)
+	tunCfg.Store, tunCfg.Watchdog = p.store, p.watchdog
+	if p.sys.host != nil {
+		p.rules = ruleset.New(p.log)
+		tunCfg.Rules = p.rules
+		defer func() { err = errors.Join(err, p.rules.Close()) }()
 	}
-	defer func() {
-		if cfg.DataDir == "" && !store.Restarting() {
-			_ = os.Remove(tunCfg.PathsFile) // there may be none
-			_ = os.Remove(historyFile(cfg))
-		}
-	}()
-	tun, err := newLate(tunCfg, sys, facts.HasAddress)
+	defer p.removeTemporaryFiles(tunCfg.PathsFile)
+
+	p.tun, err = newLate(tunCfg, p.sys, facts.HasAddress)
 	if err != nil {
-		if at, ok := errors.AsType[*vtep.ConfigError](err); ok {
-			return cfg.At(at.Field, at.Err)
-		}
-		if at, ok := errors.AsType[*vtep.HostError](err); ok {
-			return failure{cfg.At(at.Field, at.Err)}
-		}
+		return locateInConfig(p.cfg, err)
+	}
+	defer func() { err = errors.Join(err, p.tun.shut()) }()
+
+	if err := p.openMember(); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, tun.shut()) }()
-	member, err := newMember(cfg, tun, log)
-	dataErr, badData := errors.AsType[*controlplane.DataError](err)
-	switch {
-	case err != nil && handover.OnTrial():
-		store.Restart() // the former daemon can read its data
-		return failure{cfg.At("data_dir", err)}
-	case badData: // static networks do not need the cluster, and the operator needs the API
-		log.Error("this host stays out of its cluster until you repair that and restart overlayd; containers keep their interfaces", "error", dataErr)
-	case err != nil:
-		return failure{cfg.At("data_dir", err)}
+	if p.member == nil {
+		newUplinks(p.cfg, nil, p.tun, nil, p.log)
 	}
-	if member == nil {
-		newUplinks(cfg, nil, tun, nil, log)
-	}
-	if err := tun.uplinks.Refresh(); err != nil {
+	if err := p.tun.uplinks.Refresh(); err != nil {
 		return err
 	}
-	if member != nil {
-		if sys.host != nil {
-			member.routes = newClusterRules(tunCfg.Rules, cfg, member.cp, log)
-			member.balancer = balancer.New(member.cp, member.agent, tunCfg.Rules, log)
-			member.balancer.MembershipLost = member.routes.former != nil
-			member.forward = newForwardChain(member.cp, member.agent, cfg.DataDir, log)
-		}
-		member.docker, err = newDockerEngine(cfg, member, tun, store, log)
+	p.setUpHostRules()
+	if p.member != nil {
+		p.member.docker, err = newDockerEngine(p.cfg, p.member, p.tun, p.store, p.log)
 		if err != nil {
-			return failure{cfg.At("docker.plugin", err)}
+			return failure{p.cfg.At("docker.plugin", err)}
 		}
-		defer member.docker.close()
-		member.followSwarm(cfg, log)
-	} else if sys.host != nil && !badData {
-		newClusterRules(tunCfg.Rules, cfg, nil, log) // the peers of static networks never change
+		defer p.member.docker.close()
+		p.member.followSwarm(p.cfg, p.log)
+	}
+	return p.serveAPI(ctx, stopping)
+}
+
+// removeTemporaryFiles removes the files that a daemon without a data directory keeps only for a restart.
+func (p *process) removeTemporaryFiles(pathsFile string) {
+	if p.cfg.DataDir == "" && !p.store.Restarting() {
+		_ = os.Remove(pathsFile) // there may be none
+		_ = os.Remove(historyFile(p.cfg))
+	}
+}
+
+// locateInConfig adds the position in the configuration file to an error of the VTEP that names a field.
+func locateInConfig(cfg *config.Config, err error) error {
+	if at, ok := errors.AsType[*vtep.ConfigError](err); ok {
+		return cfg.At(at.Field, at.Err)
+	}
+	if at, ok := errors.AsType[*vtep.HostError](err); ok {
+		return failure{cfg.At(at.Field, at.Err)}
+	}
+	return err
+}
+
+// openMember sets p.member, or p.dataErr if the daemon has to run without its cluster.
+func (p *process) openMember() (err error) {
+	p.member, err = newMember(p.cfg, p.tun, p.log)
+	if err == nil {
+		return nil
+	}
+	if handover.OnTrial() {
+		p.store.Restart() // the former daemon can read its data
+		return failure{p.cfg.At("data_dir", err)}
+	}
+	dataErr, badData := errors.AsType[*controlplane.DataError](err)
+	if !badData {
+		return failure{p.cfg.At("data_dir", err)}
+	}
+	// Static networks do not need the cluster, and the operator needs the API.
+	p.dataErr = dataErr
+	p.log.Error("this host stays out of its cluster until you repair that and restart overlayd; containers keep their interfaces",
+		"error", dataErr)
+	return nil
+}
+
+// setUpHostRules creates the parts that write the host's routes and firewall rules.
+func (p *process) setUpHostRules() {
+	if p.sys.host == nil {
+		return
+	}
+	m := p.member
+	if m == nil {
+		// With unusable data the cluster's nodes are unknown, so the existing rules must not be replaced.
+		if p.dataErr == nil {
+			newClusterRules(p.rules, p.cfg, nil, p.log) // the peers of static networks never change
+		}
+		return
+	}
+	m.routes = newClusterRules(p.rules, p.cfg, m.cp, p.log)
+	m.balancer = balancer.New(m.cp, m.agent, p.rules, p.log)
+	m.balancer.MembershipLost = m.routes.former != nil
+	m.forward = newForwardChain(m.cp, m.agent, p.cfg.DataDir, p.log)
+}
+
+// serveAPI creates the host's monitors, the API server and the metrics, and then runs all parts.
+func (p *process) serveAPI(ctx context.Context, stopping func()) (err error) {
+	m, tun := p.member, p.tun
+	p.setUpNode()
+	if p.sys.host != nil {
+		p.node.host = p.sys.host(hostnet.Config{
+			CurrentPort: func() uint16 { return tun.Status().Port },
+			Clamp:       p.cfg.ClampMSS,
+			Log:         p.log,
+			Addresses:   func() []netip.Addr { return tun.Status().Addresses },
+			OtherVNIs:   func(port uint16) []uint32 { return vxlans.VNIs(foreignDevices(port, p.log)) },
+		})
+		defer func() { err = errors.Join(err, p.node.host.Close()) }()
+		p.node.losses = p.node.newLossMonitor(p.cfg.Disable)
+		if m != nil && m.docker != nil {
+			m.docker.host = p.node.host
+		}
 	}
 
-	version := api.BuildVersion()
-	shown := newNode(cfg.Node, version, tun, member)
-	shown.history = newHistory(cfg, tun, member, version.Version, log)
-	shown.uplinks, shown.store, shown.engine = tun.uplinks, store, cfg.Docker.Engine
-	if member != nil {
-		member.cp.SetReporter(shown.reportForPeer)
-		member.cp.SetFigures(shown.statistics)
-		member.cp.SetFlows(shown.flows)
-		member.cp.SetLister(shown.listForPeer)
-		member.cp.SetCapturer(shown.captureForPeer)
-	}
-	if sys.host != nil {
-		shown.host = sys.host(hostnet.Config{
-			CurrentPort: func() uint16 { return tun.Status().Port }, Clamp: cfg.ClampMSS, Log: log,
-			Addresses: func() []netip.Addr { return tun.Status().Addresses },
-			OtherVNIs: func(port uint16) []uint32 { return vxlans.VNIs(foreignDevices(port, log)) },
-		})
-		defer func() { err = errors.Join(err, shown.host.Close()) }()
-		shown.losses = shown.newLossMonitor(cfg.Disable)
-		if member != nil && member.docker != nil {
-			member.docker.host = shown.host
-		}
-	}
-	server, err := api.NewServer(shown, member.service(), log)
+	p.server, err = api.NewServer(p.node, m.service(), p.log)
 	if err != nil {
 		return err
 	}
-	if badData {
-		server.WithoutCluster(dataErr)
+	if p.dataErr != nil {
+		p.server.WithoutCluster(p.dataErr)
 	}
-	if member != nil {
-		bench := hostbench.New(member.cp, func() hostbench.VTEP { return tun.now() }, log)
-		server.WithBench(bench)
-		server.WithPolicy(member.policies)
-		server.WithSwarm(swarmService{swarm.Service{Follower: member.swarm}, member.protection()})
-		member.cp.SetBenchReceiver(bench.Receive)
+	if m != nil {
+		bench := hostbench.New(m.cp, func() hostbench.VTEP { return tun.now() }, p.log)
+		p.server.WithBench(bench)
+		p.server.WithPolicy(m.policies)
+		p.server.WithSwarm(swarmService{swarm.Service{Follower: m.swarm}, m.protection()})
+		m.cp.SetBenchReceiver(bench.Receive)
 		tun.closing = bench.End
 		context.AfterFunc(ctx, bench.End) // its stream would delay the stop
 		defer bench.End()
 	}
-	registry, err := metrics.NewRegistry(scraped{tun, member}, metrics.Build{Version: version.Version, Revision: version.Revision})
+
+	p.registry, err = metrics.NewRegistry(scraped{tun, m}, metrics.Build{Version: p.version.Version, Revision: p.version.Revision})
 	if err != nil {
 		return fmt.Errorf("register the metrics: %w", err)
 	}
-
-	group, ctx := errgroup.WithContext(ctx)
-	// The API stops first, because requests in flight need the other parts. Forwarding stops last, to keep the pause
-	// short.
-	rest, end := context.WithCancel(context.WithoutCancel(ctx))
-	defer end()
-	forwarding, endForwarding := context.WithCancel(context.WithoutCancel(ctx))
-	defer endForwarding()
-	start := func(ctx context.Context, name string, run func(context.Context) error) {
-		group.Go(func() error {
-			err := run(ctx)
-			switch {
-			case ctx.Err() != nil && (err == nil || errors.Is(err, context.Canceled)):
-				return nil
-			case err == nil:
-				return fmt.Errorf("%s ended by itself", name)
-			default:
-				return err
-			}
-		})
-	}
-	// The workers start only when all networks are known. Until then packets wait in the TAPs and sockets.
-	ready := func() {
-		if member != nil && sys.endForwarding != nil {
-			// A host whose data directory was removed must not go on forwarding for its former cluster.
-			if _, inCluster := member.cp.Health(); !inCluster {
-				if err := sys.endForwarding(); err != nil {
-					log.Warn("cannot stop the BPF programs of an earlier process, which forward by outdated tables", "error", err)
-				}
-			}
-		}
-		start(forwarding, "vtep", tun.Run)
-		start(ctx, "history", func(ctx context.Context) error { shown.history.Run(ctx); return nil })
-		if shown.host != nil {
-			start(rest, "rules", func(ctx context.Context) error { tunCfg.Rules.Run(ctx); return nil })
-			start(rest, "host", func(ctx context.Context) error { return shown.host.Run(ctx, tun.moved) })
-			start(rest, "drops", func(ctx context.Context) error { shown.losses.Run(ctx); return nil })
-		}
-		start(ctx, "api", func(ctx context.Context) error {
-			defer end()
-			return server.Serve(ctx, sock)
-		})
-		if scrape != nil {
-			start(rest, "metrics", func(ctx context.Context) error { return scrape.Serve(ctx, registry, log) })
-		}
-		if ctx.Err() != nil {
-			return
-		}
-		networks := tun.Networks()
-		log.Info("ready", readyAttrs(cfg, tun.Status(), networks, scrape, version.Version)...)
-		notifySystemd(sys, log, daemon.SdNotifyReady+"\nSTATUS="+strconv.Itoa(len(networks))+" networks")
-		if member != nil && member.agent.DNS.Fronts != nil {
-			member.agent.DNS.Fronts.Wait(ctx, "") // they take their sockets from the store
-		}
-		store.Prune("")
-		if err := sys.relax(); err != nil {
-			log.Info("cannot relax the timer of the Go runtime; the daemon uses more CPU time when idle", "error", err)
-		}
-	}
-	start(rest, "underlay", tun.uplinks.Run)
-	start(rest, "control plane", func(ctx context.Context) error {
-		defer endForwarding()
-		if member != nil {
-			return member.Run(ctx, dog, ready)
-		}
-		ready()
-		<-ctx.Done()
-		return nil
-	})
-	group.Go(func() error { dog.Run(ctx, func() { notifySystemd(sys, log, daemon.SdNotifyWatchdog) }); return nil })
-	<-ctx.Done()
-	stop()
-	log.Info("stopping", "cause", context.Cause(ctx))
-	notifySystemd(sys, log, daemon.SdNotifyStopping)
-	return group.Wait()
+	return p.run(ctx, stopping)
 }
 
-// notifySystemd sends a state to the service manager, if there is one. A failure is only logged.
-func notifySystemd(sys system, log *slog.Logger, state string) {
-	if err := sys.notify(state); err != nil {
-		log.Warn("cannot notify the service manager", "error", err)
+// setUpNode sets p.node, which answers questions about this host from the local API and from other nodes.
+func (p *process) setUpNode() {
+	n := newNode(p.cfg.Node, p.version, p.tun, p.member)
+	n.history = newHistory(p.cfg, p.tun, p.member, p.version.Version, p.log)
+	n.uplinks = p.tun.uplinks
+	n.store = p.store
+	n.engine = p.cfg.Docker.Engine
+	if p.member != nil {
+		p.member.cp.SetReporter(n.reportForPeer)
+		p.member.cp.SetFigures(n.statistics)
+		p.member.cp.SetFlows(n.flows)
+		p.member.cp.SetLister(n.listForPeer)
+		p.member.cp.SetCapturer(n.captureForPeer)
 	}
-}
-
-// readyAttrs returns the attributes of the "ready" log message.
-func readyAttrs(cfg *config.Config, st vtep.Status, all []vtep.NetworkStatus, scrape *metrics.Server, version string) []any {
-	var locals, networks, off []string
-	for _, a := range st.Addresses {
-		locals = append(locals, net.JoinHostPort(a.String(), strconv.Itoa(int(st.Port))))
-	}
-	for _, n := range all {
-		if n.Sandbox == "" { // a cluster may have a thousand
-			networks = append(networks, fmt.Sprintf("%s(vni %v, device %s, mtu %d, peers %d)", n.Name, n.VNI, n.Device, n.MTU, len(n.Peers)))
-		}
-	}
-	for _, f := range st.Features {
-		if !f.On {
-			off = append(off, fmt.Sprintf("%s(%s)", f.Name, f.Reason))
-		}
-	}
-	attrs := []any{
-		"node", cfg.Node, "version", version, "underlay", strings.Join(locals, ","),
-		"networks", strings.Join(networks, " "), "socket", cfg.Socket,
-	}
-	if n := len(all) - len(networks); n > 0 {
-		attrs = append(attrs, "cluster_networks", n)
-	}
-	if scrape != nil {
-		attrs = append(attrs, "metrics", scrape.Addr())
-	}
-	if len(off) > 0 {
-		attrs = append(attrs, "off", strings.Join(off, " "))
-	}
-	return attrs
+	p.node = n
 }

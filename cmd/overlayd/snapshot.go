@@ -48,24 +48,30 @@ func (n *node) snapshot(ctx context.Context, test bool) *facts.Snapshot {
 		s.Tested = begin
 	}
 	if n.host != nil {
-		status := n.host.Status()
-		s.Tables = status.Tables // it covers more time than the collector's reading
-		for _, b := range status.Bridges {
-			if b.Clamped {
-				d.Clamped = append(d.Clamped, b.Device)
-			}
-		}
-		for _, f := range status.Findings {
-			if !slices.Contains(hostfacts.Checks(), f.Check) {
-				d.Problems = slices.Insert(d.Problems, 0, &overlaydv1.Finding{Weight: api.WeightRisk, Check: f.Check, Problem: f.Problem, Remedy: f.Remedy})
-			}
-		}
+		n.addHostStatus(s)
 		if test {
 			collect.Peers(s, troubled(d))
 		}
 	}
 	s.Time = time.Now()
 	return s
+}
+
+// addHostStatus adds what the daemon's monitor of the host's network has seen.
+func (n *node) addHostStatus(s *facts.Snapshot) {
+	d, status := s.Daemon, n.host.Status()
+	s.Tables = status.Tables // it covers more time than the collector's reading
+	for _, b := range status.Bridges {
+		if b.Clamped {
+			d.Clamped = append(d.Clamped, b.Device)
+		}
+	}
+	for _, f := range status.Findings {
+		if !slices.Contains(hostfacts.Checks(), f.Check) {
+			finding := &overlaydv1.Finding{Weight: api.WeightRisk, Check: f.Check, Problem: f.Problem, Remedy: f.Remedy}
+			d.Problems = slices.Insert(d.Problems, 0, finding)
+		}
+	}
 }
 
 // collectOptions tells the collectors of overlayd's own namespaces.
@@ -101,14 +107,7 @@ func (n *node) daemonFacts(ctx context.Context, test bool) *facts.Daemon {
 	if test && n.member != nil {
 		work.Go(func() { containers = n.member.explains.Inspect(ctx) })
 	}
-	askCluster := func() {
-		d.Problems = slices.Concat(n.member.serves.Findings(ctx), n.member.routes.findings(), n.member.pods.Findings(ctx), n.member.swarm.Findings())
-		policies := n.member.policies.Coverage(ctx, test)
-		d.Problems, d.Policed = append(d.Problems, policies.Findings()...), policies.Protected
-		if test {
-			d.PolicySubnets = n.member.policies.Subnets()
-		}
-	}
+	askCluster := func() { n.member.addClusterFacts(ctx, d, test) }
 	d.Paths = n.tun.Paths()
 	if n.member != nil {
 		work.Go(askCluster)
@@ -149,6 +148,17 @@ func (n *node) daemonFacts(ctx context.Context, test bool) *facts.Daemon {
 	return d
 }
 
+// addClusterFacts replaces d.Problems with the findings of the cluster's components, and adds the state of network policy.
+func (m *member) addClusterFacts(ctx context.Context, d *facts.Daemon, test bool) {
+	d.Problems = slices.Concat(m.serves.Findings(ctx), m.routes.findings(), m.pods.Findings(ctx), m.swarm.Findings())
+	policies := m.policies.Coverage(ctx, test)
+	d.Problems = append(d.Problems, policies.Findings()...)
+	d.Policed = policies.Protected
+	if test {
+		d.PolicySubnets = m.policies.Subnets()
+	}
+}
+
 // troubled returns the addresses of the peers whose routes the rules may need.
 func troubled(d *facts.Daemon) (out []netip.Addr) {
 	byPeer := pathsByPeer(d.Paths)
@@ -158,7 +168,9 @@ func troubled(d *facts.Daemon) (out []netip.Addr) {
 		}
 	}
 	for _, p := range d.Paths {
-		if unanswered(p) || d.Nodes[p.Peer].Down || len(p.Tests) > 0 && p.Tests[0].Back == 0 || p.PathMTU == 0 || int(p.PathMTU) < int(p.UnderlayMTU) {
+		testLost := len(p.Tests) > 0 && p.Tests[0].Back == 0
+		narrowOrUnknown := p.PathMTU == 0 || int(p.PathMTU) < int(p.UnderlayMTU)
+		if unanswered(p) || d.Nodes[p.Peer].Down || testLost || narrowOrUnknown {
 			out = append(out, cmp.Or(p.Remote, p.Peer))
 		}
 	}

@@ -154,18 +154,32 @@ func (a *adapter) setRemote(n *applied, s *vtep.NetworkSpec) error {
 		}
 		n.floodRate = s.FloodRate
 	}
-	setPeers := func(peers []netip.Addr) (err error) {
-		if !slices.Equal(n.peers, peers) {
-			err = a.SetPeers(s.Name, peers)
-			if err == nil {
-				n.peers = peers
-			}
-		}
-		return err
-	}
 	both := slices.Concat(n.peers, s.Peers)
 	slices.SortFunc(both, netip.Addr.Compare)
-	_ = setPeers(slices.Compact(both)) // an old peer may be this host's own address now; the second call reports other errors
+	// An old peer may be this host's own address now. The second call reports other errors.
+	_ = a.replacePeers(n, s.Name, slices.Compact(both))
+	if err := a.removeMappings(n, s); err != nil {
+		return err
+	}
+	if err := a.updateMappings(n, s); err != nil {
+		return err
+	}
+	return a.replacePeers(n, s.Name, s.Peers)
+}
+
+func (a *adapter) replacePeers(n *applied, network string, peers []netip.Addr) error {
+	if slices.Equal(n.peers, peers) {
+		return nil
+	}
+	if err := a.SetPeers(network, peers); err != nil {
+		return err
+	}
+	n.peers = peers
+	return nil
+}
+
+// removeMappings removes the mappings that a partial spec lists as unmapped, or that a full spec lacks.
+func (a *adapter) removeMappings(n *applied, s *vtep.NetworkSpec) error {
 	unmapped := s.Unmapped
 	if !s.Partial {
 		stale := maps.Clone(n.mappings)
@@ -182,15 +196,22 @@ func (a *adapter) setRemote(n *applied, s *vtep.NetworkSpec) error {
 			delete(n.mappings, mac)
 		}
 	}
+	return nil
+}
+
+// updateMappings sets the mappings that are new or have changed.
+func (a *adapter) updateMappings(n *applied, s *vtep.NetworkSpec) error {
 	for _, m := range s.Mappings {
-		if old := n.mappings[m.MAC]; old.VTEP != m.VTEP || !slices.Equal(old.IPs, m.IPs) || !old.Permit.Equal(m.Permit) {
-			if err := a.SetMapping(s.Name, m); err != nil {
-				return err
-			}
-			n.mappings[m.MAC] = m
+		old := n.mappings[m.MAC]
+		if old.VTEP == m.VTEP && slices.Equal(old.IPs, m.IPs) && old.Permit.Equal(m.Permit) {
+			continue
 		}
+		if err := a.SetMapping(s.Name, m); err != nil {
+			return err
+		}
+		n.mappings[m.MAC] = m
 	}
-	return setPeers(s.Peers)
+	return nil
 }
 
 func (a *adapter) detach(n *applied, s *vtep.NetworkSpec) (err error) {

@@ -190,7 +190,8 @@ func name(s string) error {
 		return fmt.Errorf("%q has %d bytes: choose a name of at most %d", s, len(s), maxName)
 	}
 	for i, r := range s {
-		alnum := r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9'
+		letter := r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z'
+		alnum := letter || r >= '0' && r <= '9'
 		if !alnum && (i == 0 || !strings.ContainsRune("._-", r)) {
 			return fmt.Errorf("%q has %q in it: use letters and digits, and . _ - after the first character", s, r)
 		}

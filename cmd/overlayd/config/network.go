@@ -139,7 +139,7 @@ func (c *Config) checkEndpoints(n *Network, base string) error {
 		}
 		for k, ip := range e.IPs {
 			path := fmt.Sprintf("%s.ips[%d]", at, k)
-			if err := cmp.Or(c.at(path, station(ip)), once(c, ips, ip, path, "the address")); err != nil {
+			if err := cmp.Or(c.at(path, overlayUnicast(ip)), once(c, ips, ip, path, "the address")); err != nil {
 				return err
 			}
 		}
@@ -175,7 +175,7 @@ func device(s string) error {
 // hostPrefix validates an address for a TAP device.
 func hostPrefix(p netip.Prefix) error {
 	a := p.Addr()
-	if err := station(a); err != nil {
+	if err := overlayUnicast(a); err != nil {
 		return err
 	}
 	size := a.BitLen()
@@ -198,8 +198,8 @@ func hostPrefix(p netip.Prefix) error {
 	return nil
 }
 
-// station checks that a is a valid unicast address in the overlay.
-func station(a netip.Addr) error {
+// overlayUnicast checks that a is a valid unicast address in the overlay.
+func overlayUnicast(a netip.Addr) error {
 	switch {
 	case a.Is4In6():
 		return fmt.Errorf("%v is an IPv4 address in IPv6 form: write %v", a, a.Unmap())

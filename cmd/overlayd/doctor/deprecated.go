@@ -55,7 +55,10 @@ func Observe(h *Host) *peerv1.Report {
 	d.SetVTEP(h.VTEP, h.Networks, h.Drops, h.Samples)
 	d.SetRoutes(h.Neighbor, h.Outside)
 	for _, f := range h.Net.Findings {
-		weight := map[bool]string{false: api.WeightRisk, true: api.WeightLoss}[f.Lost]
+		weight := api.WeightRisk
+		if f.Lost {
+			weight = api.WeightLoss
+		}
 		d.Problems = append(d.Problems, &overlaydv1.Finding{Weight: weight, Check: f.Check, Problem: f.Problem, Effect: f.Effect, Remedy: f.Remedy})
 	}
 	d.Problems = append(d.Problems, h.Cluster...)
