@@ -162,32 +162,45 @@ func (t *tree) checkDecoder(s *source) {
 
 // checkDaemon finds packet decoders that reach the daemon through the packages that it imports.
 func (t *tree) checkDaemon() {
-	via := map[string]string{daemonDir: ""} // package -> the one that imports it
+	importer := map[string]string{daemonDir: ""} // of each package that the search has reached
 	for queue := []string{daemonDir}; len(queue) > 0; queue = queue[1:] {
 		dir := queue[0]
-		n := slices.IndexFunc(t.packages, func(p *pkg) bool { return p.dir == dir })
-		if n < 0 {
-			continue
-		}
-		for _, s := range t.packages[n].files {
-			if s.test {
-				continue
-			}
+		for _, s := range t.productFiles(dir) {
+			t.checkIndirectDecoder(s, importer)
 			for _, i := range s.imports {
-				if isDecoder(i.path) && !slices.ContainsFunc(decoderFree, func(free string) bool { return under(dir, free) }) {
-					chain := dir
-					for p := via[dir]; p != ""; p = via[p] {
-						chain = p + " -> " + chain
-					}
-					t.report(s, i.line, "the daemon gets %s by %s; decode in a package that only overlayctl and bench import", i.path, chain)
-				}
-				to, ok := t.local(i.path)
-				if _, seen := via[to]; ok && !seen {
-					via[to] = dir
+				to, local := t.local(i.path)
+				if _, seen := importer[to]; local && !seen {
+					importer[to] = dir
 					queue = append(queue, to)
 				}
 			}
 		}
+	}
+}
+
+// productFiles returns the files of the package in dir, without its tests.
+func (t *tree) productFiles(dir string) []*source {
+	n := slices.IndexFunc(t.packages, func(p *pkg) bool { return p.dir == dir })
+	if n < 0 {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(t.packages[n].files), func(s *source) bool { return s.test })
+}
+
+// checkIndirectDecoder reports the decoders that a file brings into the daemon, with the chain of imports.
+func (t *tree) checkIndirectDecoder(s *source, importer map[string]string) {
+	if slices.ContainsFunc(decoderFree, func(dir string) bool { return under(s.dir, dir) }) {
+		return // checkDecoder covers these folders
+	}
+	for _, i := range s.imports {
+		if !isDecoder(i.path) {
+			continue
+		}
+		chain := s.dir
+		for p := importer[s.dir]; p != ""; p = importer[p] {
+			chain = p + " -> " + chain
+		}
+		t.report(s, i.line, "the daemon gets %s by %s; decode in a package that only overlayctl and bench import", i.path, chain)
 	}
 }
 
