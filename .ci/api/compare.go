@@ -168,7 +168,8 @@ func (c *comparison) implementable(name string, old *types.Interface, is types.T
 	}
 	for m := range now.Methods() {
 		if !known[m.Name()] && !strings.HasSuffix(m.Pkg().Name(), "connect") { // generated, see doc.go
-			c.report(name, "it asks for the new method %s, which programs that implement it lack; put the method into an interface of its own", m.Name())
+			c.report(name, "it asks for the new method %s, which programs that implement it lack; "+
+				"put the method into an interface of its own", m.Name())
 		}
 	}
 }

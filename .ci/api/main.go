@@ -54,7 +54,8 @@ func check(dir string) (all []string, err error) {
 	list, err := os.ReadFile(filepath.Join(dir, listFile))
 	missing, findings := checkList(string(list), names)
 	if len(missing) > 0 {
-		findings = append(findings, "These names are new. Unexport them, move them under internal, or add them to "+listFile+" below a line `# why`:")
+		findings = append(findings,
+			"These names are new. Unexport them, move them under internal, or add them to "+listFile+" below a line `# why`:")
 	}
 	return slices.Concat(all, findings, missing), err
 }

@@ -62,7 +62,11 @@ func isDecoder(importPath string) bool {
 // checkTopLevel reports a folder that is not allowed at the root.
 func (t *tree) checkTopLevel(dir string) {
 	if dir == top(dir) && dir[0] != '.' && !slices.Contains(topLevel, dir) && !slices.Contains(buildOutput, dir) {
-		t.findings = append(t.findings, Finding{dir, 1, "unexpected top-level folder; move it under one of " + strings.Join(topLevel, ", ")})
+		t.findings = append(t.findings, Finding{
+			Path: dir,
+			Line: 1,
+			Text: "unexpected top-level folder; move it under one of " + strings.Join(topLevel, ", "),
+		})
 	}
 }
 
@@ -71,7 +75,8 @@ func (t *tree) checkFolders() {
 	for _, dir := range t.folders {
 		if badFolders[path.Base(dir)] {
 			t.findings = append(t.findings, Finding{dir, 1,
-				"a folder called " + path.Base(dir) + " does not say what is inside; name it after what it does, or move its content to the packages that need it"})
+				"a folder called " + path.Base(dir) + " does not say what is inside; " +
+					"name it after what it does, or move its content to the packages that need it"})
 		}
 	}
 }
@@ -81,7 +86,8 @@ func (t *tree) checkLayers(s *source) {
 	from := top(s.dir)
 	may, known := layers[from]
 	if !known {
-		t.report(s, s.line(s.ast.Name), "package %s is in none of the module's layers; move it under cmd, dataplane, controlplane, vtep, bench or internal", s.ast.Name.Name)
+		t.report(s, s.line(s.ast.Name), "package %s is in none of the module's layers; "+
+			"move it under cmd, dataplane, controlplane, vtep, bench or internal", s.ast.Name.Name)
 		return
 	}
 	for _, i := range s.imports {
@@ -155,7 +161,8 @@ func (t *tree) checkDecoder(s *source) {
 	}
 	for _, i := range s.imports {
 		if isDecoder(i.path) {
-			t.report(s, i.line, "%s must not import %s, which allocates for each layer; use dataplane/header here, and decode for display in overlayctl", s.dir, i.path)
+			t.report(s, i.line, "%s must not import %s, which allocates for each layer; "+
+				"use dataplane/header here, and decode for display in overlayctl", s.dir, i.path)
 		}
 	}
 }
@@ -209,7 +216,8 @@ func (t *tree) checkOrder(s *source) {
 	from := step(s.dir)
 	own, known := dataplaneOrder[from]
 	if !known {
-		t.report(s, s.line(s.ast.Name), "%s has no place in the order of dataplane; give it one in dataplaneOrder of .ci/layout/rules.go", s.dir)
+		t.report(s, s.line(s.ast.Name), "%s has no place in the order of dataplane; give it one in dataplaneOrder of .ci/layout/rules.go",
+			s.dir)
 		return
 	}
 	for _, i := range s.imports {
@@ -218,7 +226,8 @@ func (t *tree) checkOrder(s *source) {
 			continue
 		}
 		if other, known := dataplaneOrder[step(to)]; known && other >= own {
-			t.report(s, i.line, "%s must not import %s, which is not below it; move the shared part down, or join the two in dataplane/forward", s.dir, to)
+			t.report(s, i.line, "%s must not import %s, which is not below it; "+
+				"move the shared part down, or join the two in dataplane/forward", s.dir, to)
 		}
 	}
 }
@@ -259,7 +268,8 @@ func (t *tree) checkPureImport(s *source, i imported) {
 		t.report(s, i.line, "a dot import of time hides whether a clock is read; import it by name")
 	}
 	if strings.Contains(top(i.path), ".") {
-		t.report(s, i.line, "dataplane must not import %s: only the standard library and golang.org/x/sys/cpu; move this code to vtep, or to a test", i.path)
+		t.report(s, i.line, "dataplane must not import %s: only the standard library and golang.org/x/sys/cpu; "+
+			"move this code to vtep, or to a test", i.path)
 		return
 	}
 	for deny, advice := range pureDeny {
@@ -299,7 +309,8 @@ func (t *tree) checkGlobals(s *source) {
 		switch d := d.(type) {
 		case *ast.FuncDecl:
 			if d.Recv == nil && d.Name.Name == "init" {
-				t.report(s, s.line(d), "init() runs as a side effect of an import; do this in a constructor or in main, or let a sync.OnceValue do it at first use")
+				t.report(s, s.line(d), "init() runs as a side effect of an import; "+
+					"do this in a constructor or in main, or let a sync.OnceValue do it at first use")
 			}
 		case *ast.GenDecl:
 			if d.Tok == token.VAR {
@@ -316,7 +327,8 @@ func (t *tree) checkVars(s *source, d *ast.GenDecl) {
 			if !name.IsExported() || strings.HasPrefix(name.Name, "Err") || fixedVars[s.dir+"."+name.Name] {
 				continue
 			}
-			t.report(s, s.line(name), "any importer can change the exported variable %s; make it a constant or a function, or do not export it", name.Name)
+			t.report(s, s.line(name), "any importer can change the exported variable %s; "+
+				"make it a constant or a function, or do not export it", name.Name)
 		}
 	}
 }
@@ -350,6 +362,7 @@ func (t *tree) checkDoc(p *pkg) {
 	case text == "":
 		t.report(doc, doc.line(doc.ast.Name), "doc.go has no package comment; begin it with `// %s `", want)
 	case !strings.HasPrefix(text, want+" ") && !strings.HasPrefix(text, want+"\n"):
-		t.report(doc, doc.line(doc.ast.Doc), "the package comment must begin with `// %s `, for godoc's index; reword its first sentence", want)
+		t.report(doc, doc.line(doc.ast.Doc),
+			"the package comment must begin with `// %s `, for godoc's index; reword its first sentence", want)
 	}
 }

@@ -53,7 +53,8 @@ func readConfig(a *skel.CmdArgs) (*config, *arguments, error) {
 		return nil, nil, err
 	}
 	if c.Network == "" {
-		return nil, nil, types.NewError(types.ErrInvalidNetworkConfig, fmt.Sprintf("the network configuration %q names no network of the cluster", c.Name),
+		return nil, nil, types.NewError(types.ErrInvalidNetworkConfig,
+			fmt.Sprintf("the network configuration %q names no network of the cluster", c.Name),
 			`add "network": "NAME", as overlayctl network ls lists it`)
 	}
 	c.Socket = cmp.Or(c.Socket, settings.DefaultSocket)
@@ -70,7 +71,8 @@ func readConfig(a *skel.CmdArgs) (*config, *arguments, error) {
 	for i, s := range c.Runtime.IPs {
 		ip, _, _ := strings.Cut(strings.TrimSpace(s), "/")
 		if _, err := netip.ParseAddr(ip); err != nil {
-			return nil, nil, types.NewError(types.ErrInvalidNetworkConfig, fmt.Sprintf("%q is not an IP address", s), "write it as 10.42.0.5")
+			return nil, nil, types.NewError(types.ErrInvalidNetworkConfig, fmt.Sprintf("%q is not an IP address", s),
+				"write it as 10.42.0.5")
 		}
 		c.Runtime.IPs[i] = ip
 	}
@@ -126,7 +128,8 @@ func published(address string, port, to uint16, protocol string) (string, error)
 	if ip, err := netip.ParseAddr(address); err == nil {
 		text = netip.AddrPortFrom(ip.Unmap(), port).String() + ":" + fmt.Sprint(to)
 	} else if address != "" {
-		return "", types.NewError(types.ErrInvalidNetworkConfig, fmt.Sprintf("%q, for port %d, is not an IP address of this host", address, port), "write it as 192.0.2.1, or leave it out")
+		return "", types.NewError(types.ErrInvalidNetworkConfig, fmt.Sprintf("%q, for port %d, is not an IP address of this host", address, port),
+			"write it as 192.0.2.1, or leave it out")
 	}
 	switch strings.ToLower(protocol) {
 	case "", "tcp":
@@ -134,5 +137,6 @@ func published(address string, port, to uint16, protocol string) (string, error)
 	case "udp":
 		return text + "/udp", nil
 	}
-	return "", types.NewError(types.ErrUnsupportedField, fmt.Sprintf("port %d cannot be published for %s", port, protocol), "use tcp or udp")
+	return "", types.NewError(types.ErrUnsupportedField, fmt.Sprintf("port %d cannot be published for %s", port, protocol),
+		"use tcp or udp")
 }

@@ -145,7 +145,8 @@ func createNetwork(in io.Reader) (any, error) {
 		return nil, err
 	}
 	if n.IPv6 && !slices.ContainsFunc(cluster.GetSubnets(), func(s string) bool { return strings.Contains(s, ":") }) {
-		return nil, fmt.Errorf("network %s of the cluster has no IPv6 subnet: leave out --ipv6, or create a network that has one", s.Network)
+		return nil, fmt.Errorf("network %s of the cluster has no IPv6 subnet: leave out --ipv6, or create a network that has one",
+			s.Network)
 	}
 	all["ipam_options"], all["dns_enabled"] = map[string]string{"driver": "none"}, false
 	return all, nil
@@ -159,7 +160,8 @@ func (n podmanNetwork) lookUp(s *session) (*overlaydv1.ClusterNetwork, error) {
 		return nil, failed("look up network "+s.Network+" of overlayd", err)
 	}
 	if n.Internal && res.GetNetwork().GetWayOut() {
-		return nil, fmt.Errorf("network %s is internal in Podman, but network %[2]s of the cluster is not: run `overlayctl network update %[2]s --internal`, or create the Podman network without --internal", n.Name, s.Network)
+		return nil, fmt.Errorf("network %s is internal in Podman, but network %[2]s of the cluster is not: "+
+			"run `overlayctl network update %[2]s --internal`, or create the Podman network without --internal", n.Name, s.Network)
 	}
 	return res.GetNetwork(), nil
 }
@@ -227,5 +229,9 @@ func setup(netns string, in io.Reader) (any, error) {
 		}
 		i.Subnets = append(i.Subnets, a)
 	}
-	return podmanStatus{Search: []string{}, Servers: append([]string{}, got.DNS.Nameservers...), Interfaces: map[string]podmanInterface{got.Interfaces[0].Name: i}}, nil
+	return podmanStatus{
+		Search:     []string{},
+		Servers:    append([]string{}, got.DNS.Nameservers...),
+		Interfaces: map[string]podmanInterface{got.Interfaces[0].Name: i},
+	}, nil
 }

@@ -238,7 +238,8 @@ func check(a *skel.CmdArgs) error {
 		return failed("look for the container's endpoint on network "+s.Network+" of overlayd", err)
 	}
 	if len(all) == 0 {
-		return types.NewError(types.ErrUnknownContainer, "the container is not on network "+s.Network+" of overlayd", "delete it and add it again")
+		return types.NewError(types.ErrUnknownContainer, "the container is not on network "+s.Network+" of overlayd",
+			"delete it and add it again")
 	}
 	want, err := wanted(s.config, a)
 	if err != nil {
@@ -283,7 +284,8 @@ func inside(a *skel.CmdArgs, want []*current.IPConfig) error {
 		}
 		for _, w := range want {
 			if !slices.ContainsFunc(there, func(a net.Addr) bool { return a.String() == w.Address.String() }) {
-				return types.NewError(types.ErrUnknownContainer, fmt.Sprintf("%s has no address %v any more", a.IfName, w.Address.String()), "delete it and add it again")
+				return types.NewError(types.ErrUnknownContainer, fmt.Sprintf("%s has no address %v any more", a.IfName, w.Address.String()),
+					"delete it and add it again")
 			}
 		}
 		return nil

@@ -25,7 +25,11 @@ const collectTime = 6 * time.Second
 func openLeniently(a *skel.CmdArgs) *session {
 	c := new(config)
 	_ = json.Unmarshal(a.StdinData, c) // it skips values of the wrong type; skel has checked the syntax and the name
-	return &session{config: c, client: api.NewClient(cmp.Or(c.Socket, settings.DefaultSocket)), end: attachmentEnd(c.Name, a.ContainerID, a.IfName)}
+	return &session{
+		config: c,
+		client: api.NewClient(cmp.Or(c.Socket, settings.DefaultSocket)),
+		end:    attachmentEnd(c.Name, a.ContainerID, a.IfName),
+	}
 }
 
 // del detaches a container. It succeeds even if the endpoint or the daemon is missing, because the daemon later removes

@@ -78,7 +78,8 @@ func add(a *skel.CmdArgs, socket string, patience time.Duration, out io.Writer) 
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
 		defer cancel()
 		if err := admit(ctx, socket, req, own.Optional); err != nil {
-			return types.NewError(types.ErrTryAgainLater, "the pod waits for its NetworkPolicies", err.Error()+": see the log of this node's overlayd pod")
+			return types.NewError(types.ErrTryAgainLater, "the pod waits for its NetworkPolicies",
+				err.Error()+": see the log of this node's overlayd pod")
 		}
 	}
 	printed, err := result.GetAsVersion(conf.CNIVersion)

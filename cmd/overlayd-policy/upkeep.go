@@ -37,7 +37,8 @@ func status(a *skel.CmdArgs, socket string, now time.Time) error {
 		_ = os.Remove(record) // mostly there is none
 		return nil
 	}
-	absent := types.NewError(errNotAvailable, "no pod can start, because overlayd-kube does not run", "see the log of this node's overlayd pod")
+	absent := types.NewError(errNotAvailable, "no pod can start, because overlayd-kube does not run",
+		"see the log of this node's overlayd pod")
 	since, err := os.Stat(record)
 	if err != nil {
 		err = os.WriteFile(record, nil, 0o600)

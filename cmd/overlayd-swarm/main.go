@@ -24,7 +24,8 @@ func main() {
 	if len(os.Args) == 4 && os.Args[3] == "global" {
 		relay = plugin.StackRelay
 	} else if len(os.Args) != 3 {
-		fmt.Fprintln(os.Stderr, "overlayd-swarm runs in a managed plugin of Docker, which `overlayctl docker install-swarm-plugin` makes; usage: overlayd-swarm SOCKET OVERLAYD_SOCKET [global]")
+		fmt.Fprintln(os.Stderr, "overlayd-swarm runs in a managed plugin of Docker, "+
+			"which `overlayctl docker install-swarm-plugin` makes; usage: overlayd-swarm SOCKET OVERLAYD_SOCKET [global]")
 		os.Exit(2)
 	}
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))

@@ -86,7 +86,9 @@ func outward(ctx context.Context, err error) error {
 }
 
 // captureOn captures on one node of the cluster; nil is this one.
-func (n *node) captureOn(ctx context.Context, x *statev1.Node, spec *peerv1.CaptureRequest, send func(*overlaydv1.CaptureResponse) error) error {
+func (n *node) captureOn(
+	ctx context.Context, x *statev1.Node, spec *peerv1.CaptureRequest, send func(*overlaydv1.CaptureResponse) error,
+) error {
 	if x == nil || x.Id == n.member.id() {
 		return n.captureHere(ctx, spec, false, send)
 	}
@@ -102,7 +104,8 @@ func (n *node) captureForPeer(ctx context.Context, spec *peerv1.CaptureRequest, 
 	if _, worker := cp.CallingWorker(ctx); worker {
 		for _, x := range cp.Tables().Networks() {
 			if x.Encrypted && x.Vni == spec.Vni {
-				return api.Errorf(api.Refused, "", "network %s is encrypted, and a worker cannot capture it on other hosts: run the capture on a manager, or on that host", x.Name)
+				return api.Errorf(api.Refused, "", "network %s is encrypted, and a worker cannot capture it on other hosts: "+
+					"run the capture on a manager, or on that host", x.Name)
 			}
 		}
 		return n.captureHere(ctx, spec, true, send)
@@ -116,19 +119,31 @@ func (n *node) captureForPeer(ctx context.Context, spec *peerv1.CaptureRequest, 
 }
 
 // captureHere captures on this host. skipEncrypted leaves out encrypted networks.
-func (n *node) captureHere(ctx context.Context, spec *peerv1.CaptureRequest, skipEncrypted bool, send func(*overlaydv1.CaptureResponse) error) error {
+func (n *node) captureHere(
+	ctx context.Context, spec *peerv1.CaptureRequest, skipEncrypted bool, send func(*overlaydv1.CaptureResponse) error,
+) error {
 	f, err := filter.Parse(spec.Filter)
 	if err != nil {
 		return api.Errorf(api.Invalid, "filter", "%w", err)
 	}
-	cfg := vtep.CaptureConfig{VNI: addr.VNI(spec.Vni), Filter: f, Snap: int(min(max(spec.SnapLength, 1), api.MaxSnap)), SkipSealed: skipEncrypted}
+	cfg := vtep.CaptureConfig{
+		VNI:        addr.VNI(spec.Vni),
+		Filter:     f,
+		Snap:       int(min(max(spec.SnapLength, 1), api.MaxSnap)),
+		SkipSealed: skipEncrypted,
+	}
 	copy(cfg.MAC[:], spec.Mac)
 	cfg.Pod, _ = netip.ParseAddr(spec.Address) // optional
 	cfg.PodName = spec.Name
 	name := n.member.name(n.name)
 	return n.tun.Capture(ctx, cfg, func(c vtep.Captures) error {
 		packets := make([]overlaydv1.CapturedPacket, len(c.Packets))
-		res := &overlaydv1.CaptureResponse{Node: name, Missed: c.Missed, MissedDrops: c.Unseen, Packets: make([]*overlaydv1.CapturedPacket, len(packets))}
+		res := &overlaydv1.CaptureResponse{
+			Node:        name,
+			Missed:      c.Missed,
+			MissedDrops: c.Unseen,
+			Packets:     make([]*overlaydv1.CapturedPacket, len(packets)),
+		}
 		titles := map[string]string{} // the VTEP knows Docker's containers by their addresses
 		for i := range packets {
 			p, out := &c.Packets[i], &packets[i]
@@ -136,7 +151,10 @@ func (n *node) captureHere(ctx context.Context, spec *peerv1.CaptureRequest, ski
 				ip, _ := netip.ParseAddr(p.Endpoint) // it may be a name already
 				titles[p.Endpoint] = n.member.cp.Tables().EndpointByIP(n.member.networkID(p.Network), ip).GetContainer().GetName()
 			}
-			out.Time, out.Network, out.Endpoint, out.Sent = uint64(p.Time.UnixNano()), p.Network, cmp.Or(titles[p.Endpoint], p.Endpoint), p.Sent
+			out.Time = uint64(p.Time.UnixNano())
+			out.Network = p.Network
+			out.Endpoint = cmp.Or(titles[p.Endpoint], p.Endpoint)
+			out.Sent = p.Sent
 			out.Length, out.Data = uint32(p.Length), p.Data
 			if p.Dropped != forward.NotDropped {
 				out.Dropped = p.Dropped.String()

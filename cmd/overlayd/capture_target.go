@@ -70,9 +70,11 @@ func capturePods(ctx context.Context, d *pods.Directory, target string, notFound
 	case m.Pod == nil && m.Service == nil:
 		return nil, cmp.Or(err, notFound)
 	case len(all) == 0:
-		return nil, api.Errorf(api.Refused, "target", "%q has no ready pod on the pod network: for a pod in the host's network, run tcpdump on its node", target)
+		return nil, api.Errorf(api.Refused, "target", "%q has no ready pod on the pod network: "+
+			"for a pod in the host's network, run tcpdump on its node", target)
 	case len(all) > maxReplicas:
-		return nil, api.Errorf(api.Refused, "target", "%q has %d pods, and a capture takes at most %d: choose one of them", target, len(all), maxReplicas)
+		return nil, api.Errorf(api.Refused, "target", "%q has %d pods, and a capture takes at most %d: choose one of them",
+			target, len(all), maxReplicas)
 	}
 	return all, nil
 }
@@ -129,9 +131,11 @@ func (n *node) captureTarget(target string) (vni uint32, endpoints []*statev1.En
 	}
 	switch {
 	case len(endpoints) == 0:
-		return 0, nil, api.Errorf(api.NotFound, "target", "there is no network or endpoint %q: see `overlayctl network ls` and `overlayctl endpoint ls`", target)
+		return 0, nil, api.Errorf(api.NotFound, "target", "there is no network or endpoint %q: "+
+			"see `overlayctl network ls` and `overlayctl endpoint ls`", target)
 	case len(endpoints) > maxReplicas:
-		return 0, nil, api.Errorf(api.Refused, "target", "%q has %d endpoints, and a capture takes at most %d: choose one of them, or their network", target, len(endpoints), maxReplicas)
+		return 0, nil, api.Errorf(api.Refused, "target", "%q has %d endpoints, and a capture takes at most %d: "+
+			"choose one of them, or their network", target, len(endpoints), maxReplicas)
 	case catalog.Related(endpoints):
 		return 0, endpoints, nil
 	}
@@ -139,5 +143,6 @@ func (n *node) captureTarget(target string) (vni uint32, endpoints []*statev1.En
 	for _, e := range endpoints {
 		found = append(found, t.Network(e.Network).GetName()+"/"+convert.Title(e))
 	}
-	return 0, nil, api.Errorf(api.Conflict, "target", "%d endpoints are called %q: choose from %s", len(found), target, strings.Join(found, ", "))
+	return 0, nil, api.Errorf(api.Conflict, "target", "%d endpoints are called %q: choose from %s",
+		len(found), target, strings.Join(found, ", "))
 }

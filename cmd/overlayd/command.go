@@ -102,12 +102,16 @@ or the configuration file is wrong.`,
 	flags := cmd.Flags()
 	flags.BoolVar(&check, "check", false, "check the configuration and exit")
 	flags.StringVar(&file, "config", defaultConfig, "configuration `file`")
-	flags.StringSliceVar(&clampMSS, "clamp-mss", nil, "clamp the TCP MSS to the route MTU on these `bridges`, such as docker0; overrides the key clamp_mss")
-	flags.StringSliceVar(&disable, "disable", nil, "turn off these `features`; overrides the key disable:\n"+strings.Join(featureNames(sys), ", "))
+	flags.StringSliceVar(&clampMSS, "clamp-mss", nil,
+		"clamp the TCP MSS to the route MTU on these `bridges`, such as docker0; overrides the key clamp_mss")
+	flags.StringSliceVar(&disable, "disable", nil,
+		"turn off these `features`; overrides the key disable:\n"+strings.Join(featureNames(sys), ", "))
 	flags.StringVar(&dataDir, "data-dir", "", "`directory` for cluster state; overrides the key data_dir")
-	flags.BoolVar(&withHandover, "handover", false, "without systemd: take over from a daemon that has this flag too, and restart after a crash")
+	flags.BoolVar(&withHandover, "handover", false,
+		"without systemd: take over from a daemon that has this flag too, and restart after a crash")
 	flags.StringVar(&logLevel, "log", "info", "log level: debug, info, warn or error; overrides the key log")
-	flags.StringVar(&metrics, "metrics", config.DefaultMetrics, "listen `address` for Prometheus metrics, empty to disable; overrides the key metrics")
+	flags.StringVar(&metrics, "metrics", config.DefaultMetrics,
+		"listen `address` for Prometheus metrics, empty to disable; overrides the key metrics")
 	flags.BoolVar(&routesOnly, "routes-only", false,
 		"install the routes and rules that guard encrypted subnets, the VXLAN port and restricted ports, and exit")
 	flags.StringVar(&socket, "socket", config.DefaultSocket, "`path` of the local API's socket; overrides the key socket")

@@ -57,7 +57,13 @@ func newContacts(cp *controlplane.Node, paths []vtep.PathStatus) contacts {
 		}
 		up, heard := alive[x.Id]
 		c := &contact{
-			Node:    facts.Node{Name: x.Name, Alive: up, Down: heard && !up, ControlPort: uint16(x.ControlPort), GossipPort: uint16(x.GossipPort)},
+			Node: facts.Node{
+				Name:        x.Name,
+				Alive:       up,
+				Down:        heard && !up,
+				ControlPort: uint16(x.ControlPort),
+				GossipPort:  uint16(x.GossipPort),
+			},
 			id:      x.Id,
 			manager: x.Role == statev1.Role_ROLE_MANAGER, answers: func(ctx context.Context) bool { return cp.Answers(ctx, x) },
 		}
@@ -100,7 +106,8 @@ func (all contacts) confirm(ctx context.Context, paths func() []vtep.PathStatus)
 	all.reach(ctx, paths(), func(p vtep.PathStatus) bool { return unanswered(p) || len(p.Tests) > 0 && p.Tests[0].Back == 0 }, false)
 	for {
 		now := paths()
-		if !slices.ContainsFunc(now, func(p vtep.PathStatus) bool { return all[p.Peer] != nil && unanswered(p) }) || time.Now().After(end) || !loop.Sleep(ctx, every) {
+		someSilent := slices.ContainsFunc(now, func(p vtep.PathStatus) bool { return all[p.Peer] != nil && unanswered(p) })
+		if !someSilent || time.Now().After(end) || !loop.Sleep(ctx, every) {
 			return now
 		}
 	}

@@ -5,10 +5,9 @@
 //
 // It stays in the foreground and logs to stderr: one line when it is ready, and nothing for single packets. For
 // systemd it sends READY=1 when every network forwards, and STOPPING=1 when it ends (Type=notify, NotifyAccess=main).
-// SIGTERM and SIGINT stop it and leave only what containers need; a second signal kills it at once. With a descriptor store, SIGINT announces a
-// restart (signals.go). It exits with 0 after a
-// signal, with 1 if something failed, and with 2 if the command line or the file is wrong. The reason is one line on
-// stderr. A crash ends with SIGABRT (crash.go).
+// SIGTERM and SIGINT stop it and leave only what containers need; a second signal kills it at once. With a descriptor
+// store, SIGINT announces a restart (signals.go). It exits with 0 after a signal, with 1 if something failed, and with 2
+// if the command line or the file is wrong. The reason is one line on stderr. A crash ends with SIGABRT (crash.go).
 //
 // Where to look:
 //

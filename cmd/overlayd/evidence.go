@@ -28,7 +28,13 @@ func (n *node) newLossMonitor(disabled []string) *evidence.Monitor {
 		},
 		Judge: (&dropJudge{node: n}).judge,
 		OnBurst: func(b evidence.Burst) {
-			n.history.Add(history.Observation{Kind: history.KindDrops, Cause: b.Cause, Subject: b.Namespace.Name, Count: b.Count, Over: b.Over})
+			n.history.Add(history.Observation{
+				Kind:    history.KindDrops,
+				Cause:   b.Cause,
+				Subject: b.Namespace.Name,
+				Count:   b.Count,
+				Over:    b.Over,
+			})
 		},
 	}
 	if slices.Contains(disabled, vtep.FeatureDropTracer) {

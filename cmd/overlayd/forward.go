@@ -35,9 +35,12 @@ const (
 
 var (
 	forwardCheck = &health.Check{
-		Name: "firewall_forward", Level: slog.LevelWarn, Once: true, Message: "cannot update the chain OVERLAYD-FORWARD of iptables; will retry",
-		Effect: "a FORWARD policy of DROP may block egress, published ports and the routing mesh",
-		Remedy: "check that `iptables -S` works on this host",
+		Name:    "firewall_forward",
+		Level:   slog.LevelWarn,
+		Once:    true,
+		Message: "cannot update the chain OVERLAYD-FORWARD of iptables; will retry",
+		Effect:  "a FORWARD policy of DROP may block egress, published ports and the routing mesh",
+		Remedy:  "check that `iptables -S` works on this host",
 	}
 	forwardLapsing = &health.Check{Name: "firewall_forward"}
 )
@@ -144,7 +147,8 @@ func (f *forwardChain) reconcile(ctx context.Context, again bool) {
 	f.agent.Health.Set(forwardCheck, "", err)
 	lapsing := ""
 	if l := res.Lapsing; l != nil {
-		lapsing = fmt.Sprintf("the policy of FORWARD will drop the traffic of containers after a reboot or a firewall reload: overlayd no longer takes it for Docker's, because %s: %v", l.Reason, l.Fix)
+		lapsing = fmt.Sprintf("the policy of FORWARD will drop the traffic of containers after a reboot or a firewall reload: "+
+			"overlayd no longer takes it for Docker's, because %s: %v", l.Reason, l.Fix)
 	}
 	f.agent.Health.SetText(forwardLapsing, "", lapsing)
 }

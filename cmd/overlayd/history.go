@@ -58,7 +58,13 @@ func (n *node) recentEvents(ctx context.Context) (out []facts.Event) {
 	filter := &overlaydv1.ListEventsRequest{Since: timestamppb.New(time.Now().Add(-facts.Recent))}
 	for _, e := range n.history.List(ctx, &peerv1.GetHistoryRequest{Filter: filter}).Events {
 		out = append(out, facts.Event{
-			Kind: e.Kind, Severity: e.Severity, Text: e.Text, End: e.EndTime.AsTime(), Lasted: e.Duration.AsDuration(), Times: e.Occurrences, Ongoing: e.Ongoing,
+			Kind:     e.Kind,
+			Severity: e.Severity,
+			Text:     e.Text,
+			End:      e.EndTime.AsTime(),
+			Lasted:   e.Duration.AsDuration(),
+			Times:    e.Occurrences,
+			Ongoing:  e.Ongoing,
 		})
 	}
 	return out
@@ -71,7 +77,15 @@ func (m *member) resolvers() (out []facts.Resolver) {
 	}
 	for _, u := range m.agent.DNS.Upstreams() {
 		c := u.Recent
-		out = append(out, facts.Resolver{Address: u.Address, Queries: c.Queries, Late: c.Late, Unanswered: c.Unanswered, Failed: c.Failed, Lost: c.Lost, Names: u.Names})
+		out = append(out, facts.Resolver{
+			Address:    u.Address,
+			Queries:    c.Queries,
+			Late:       c.Late,
+			Unanswered: c.Unanswered,
+			Failed:     c.Failed,
+			Lost:       c.Lost,
+			Names:      u.Names,
+		})
 	}
 	return out
 }
@@ -270,7 +284,11 @@ func (s *sampler) counters() *history.Counters {
 	if s.member != nil {
 		out.Resolvers = map[netip.Addr]history.Resolver{}
 		for _, u := range s.member.agent.DNS.Upstreams() {
-			out.Resolvers[u.Address] = history.Resolver{Queries: u.Total.Queries, Failed: u.Total.Unanswered + u.Total.Failed, Names: u.Names}
+			out.Resolvers[u.Address] = history.Resolver{
+				Queries: u.Total.Queries,
+				Failed:  u.Total.Unanswered + u.Total.Failed,
+				Names:   u.Names,
+			}
 		}
 	}
 	add("", &st.Unattributed)
@@ -285,7 +303,8 @@ func (s *sampler) counters() *history.Counters {
 // dropCause returns "" for drops that healthy traffic causes.
 func dropCause(r forward.DropReason) cause.ID {
 	switch r {
-	case forward.DestinationLocal, forward.NoPeers, forward.QueueDelay, forward.ConntrackInvalid, forward.PolicyIngress, forward.PolicyEgress:
+	case forward.DestinationLocal, forward.NoPeers, forward.QueueDelay,
+		forward.ConntrackInvalid, forward.PolicyIngress, forward.PolicyEgress:
 		return ""
 	case forward.BadChecksum, forward.BUMRateLimited, forward.SealForged, forward.SendNoBuffer, forward.SendDenied, forward.SendUnreachable,
 		forward.SendOutsideUnderlay, forward.SendFailed, forward.TAPDown, forward.TAPFull, forward.TAPRejected:

@@ -83,7 +83,8 @@ func (l *late) Open(addresses []netip.Addr) (_ agent.VTEP, err error) {
 	if l.cur != nil {
 		have := l.cur.Status().Addresses
 		if !slices.ContainsFunc(addresses, func(a netip.Addr) bool { return slices.Contains(have, a) }) {
-			return nil, fmt.Errorf("the networks of the configuration file use the underlay addresses %v, but this node advertises %v to the cluster: add one of these to underlay.addresses", have, addresses)
+			return nil, fmt.Errorf("the networks of the configuration file use the underlay addresses %v, "+
+				"but this node advertises %v to the cluster: add one of these to underlay.addresses", have, addresses)
 		}
 		if err := l.onPort(l.clusterPort()); err != nil {
 			return nil, err

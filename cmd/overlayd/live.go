@@ -68,7 +68,14 @@ func (n *node) flows(ctx context.Context) (out []*overlaydv1.Flow) {
 		if len(out) == most || worker && f.Sealed {
 			continue
 		}
-		flow := &overlaydv1.Flow{Network: f.Network, Client: f.Client.String(), Server: f.Server.String(), Reply: f.Reply, Rate: f.Rate, Drops: uint32(f.Drops)}
+		flow := &overlaydv1.Flow{
+			Network: f.Network,
+			Client:  f.Client.String(),
+			Server:  f.Server.String(),
+			Reply:   f.Reply,
+			Rate:    f.Rate,
+			Drops:   uint32(f.Drops),
+		}
 		flow.Port = cmp.Or(names[f.Protocol], fmt.Sprint("protocol ", f.Protocol))
 		if f.Port != 0 {
 			flow.Port = fmt.Sprint(f.Port, "/", flow.Port)
@@ -89,7 +96,15 @@ func (n *node) deniedFlows(ctx context.Context) (out []*overlaydv1.Flow) {
 		if d.Direction == policy.Egress.String() {
 			isolated = d.Source
 		}
-		flow := &overlaydv1.Flow{Network: d.Network, Client: d.Source, Server: d.Destination, Port: d.Port, Denied: d.Packets, Policies: d.Policies, Audit: d.Audit}
+		flow := &overlaydv1.Flow{
+			Network:  d.Network,
+			Client:   d.Source,
+			Server:   d.Destination,
+			Port:     d.Port,
+			Denied:   d.Packets,
+			Policies: d.Policies,
+			Audit:    d.Audit,
+		}
 		if n.member.networkID(d.Network) == "" { // the denial of a pod names its Kubernetes namespace
 			flow.Network = networkWith(networks, isolated)
 		}
@@ -116,13 +131,23 @@ func (n *node) statistics() *overlaydv1.Figures {
 	out.DropsByReason, _ = dropsOf(&st.Unattributed)
 	for _, s := range n.tun.Networks() {
 		f := &overlaydv1.NetworkFigures{
-			Name: s.Name, Vni: uint32(s.VNI), Mtu: uint32(s.MTU), BytesIn: s.Counters.UnderlayIn.Bytes, BytesOut: s.Counters.UnderlayOut.Bytes,
+			Name:     s.Name,
+			Vni:      uint32(s.VNI),
+			Mtu:      uint32(s.MTU),
+			BytesIn:  s.Counters.UnderlayIn.Bytes,
+			BytesOut: s.Counters.UnderlayOut.Bytes,
 		}
 		f.DropsByReason, _ = dropsOf(&s.Counters.Drops)
 		out.Networks = append(out.Networks, f)
 	}
 	for _, p := range n.tun.Paths() {
-		f := &overlaydv1.PathFigures{Peer: p.Peer.String(), UnderlayMtu: uint32(p.UnderlayMTU), PathMtu: uint32(p.PathMTU), Problem: p.Problem, BytesOut: p.Sent}
+		f := &overlaydv1.PathFigures{
+			Peer:        p.Peer.String(),
+			UnderlayMtu: uint32(p.UnderlayMTU),
+			PathMtu:     uint32(p.PathMTU),
+			Problem:     p.Problem,
+			BytesOut:    p.Sent,
+		}
 		f.Loss = convert.Loss(p.Loss)
 		for _, c := range p.Candidates {
 			if !c.Chosen {

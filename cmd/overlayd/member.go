@@ -97,9 +97,19 @@ func newMember(cfg *config.Config, tun *late, log *slog.Logger) (*member, error)
 	}
 	here := clusterHost{tun: tun, log: log}
 	confined := newUplinks(cfg, cp, tun, a.SelfChanged.Notify, log).Confine(here)
-	m := &member{cp: cp, agent: a, underlay: confined, serves: service.New(cp, a, here, name, log), at: advertise.New(cp, a, a.SelfChanged, confined, log)}
+	m := &member{
+		cp:       cp,
+		agent:    a,
+		underlay: confined,
+		serves:   service.New(cp, a, here, name, log),
+		at:       advertise.New(cp, a, a.SelfChanged, confined, log),
+	}
 	m.pods = &pods.Directory{Tables: cp.Tables, Agent: api.NewClient(pods.Socket(cfg.Socket))}
-	m.policies = &policies.Service{Cluster: cp, Agent: a, Pods: &netpolicy.Pods{File: netpolicy.PodFile(cfg.Socket), Rules: tun.cfg.Rules, Health: a.Health}}
+	m.policies = &policies.Service{
+		Cluster: cp,
+		Agent:   a,
+		Pods:    &netpolicy.Pods{File: netpolicy.PodFile(cfg.Socket), Rules: tun.cfg.Rules, Health: a.Health},
+	}
 	m.explains = &explain.Explainer{Cluster: cp, Directory: m.serves, Host: tun.followed, Pods: m.pods, Policies: m.policies}
 	cp.SetExplainer(m.explains)
 	return m, nil

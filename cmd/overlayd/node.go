@@ -204,7 +204,13 @@ func (n *node) Drops() []*overlaydv1.Drop {
 	var out []*overlaydv1.Drop
 	for _, d := range n.tun.Drops() {
 		if d.Count > 0 {
-			out = append(out, &overlaydv1.Drop{Network: d.Network, Reason: d.Reason.String(), Help: d.Reason.Help(), Count: d.Count, LastTime: timestamp(d.Last)})
+			out = append(out, &overlaydv1.Drop{
+				Network:  d.Network,
+				Reason:   d.Reason.String(),
+				Help:     d.Reason.Help(),
+				Count:    d.Count,
+				LastTime: timestamp(d.Last),
+			})
 		}
 	}
 	for _, s := range n.tun.Networks() {
@@ -220,10 +226,12 @@ func (n *node) Drops() []*overlaydv1.Drop {
 
 // The kernel counts these drops, before the daemon sees the frames. So they have no time and no sample, and their own metrics.
 const (
-	tapOverflow         = "tap_overflow"
-	tapOverflowHelp     = "The TAP's queue was full: containers sent faster than overlayd read, or it did not run. Normal for bulk traffic on the slow path; otherwise give the daemon more CPU time."
+	tapOverflow     = "tap_overflow"
+	tapOverflowHelp = "The TAP's queue was full: containers sent faster than overlayd read, or it did not run. " +
+		"Normal for bulk traffic on the slow path; otherwise give the daemon more CPU time."
 	receiveOverflow     = "receive_overflow"
-	receiveOverflowHelp = "The receive buffer of the VXLAN port was full: peers sent faster than overlayd read. Normal for bulk traffic on the slow path; otherwise give the daemon more CPU time."
+	receiveOverflowHelp = "The receive buffer of the VXLAN port was full: peers sent faster than overlayd read. " +
+		"Normal for bulk traffic on the slow path; otherwise give the daemon more CPU time."
 )
 
 func (n *node) Samples(after uint64) []*overlaydv1.DropSample {

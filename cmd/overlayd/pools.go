@@ -55,7 +55,15 @@ func ownBlockPools(network, conflist string) (out []facts.Pool) {
 		return nil // the routed network reports a damaged file
 	}
 	for _, l := range list.Leases() {
-		out = append(out, facts.Pool{Network: network, Kind: facts.OwnBlock, First: l.First, Last: l.Last, Size: l.Size, Free: l.Size - min(l.Used, l.Size), Leases: l.Dir})
+		out = append(out, facts.Pool{
+			Network: network,
+			Kind:    facts.OwnBlock,
+			First:   l.First,
+			Last:    l.Last,
+			Size:    l.Size,
+			Free:    l.Size - min(l.Used, l.Size),
+			Leases:  l.Dir,
+		})
 	}
 	return out
 }

@@ -41,7 +41,8 @@ func (l *late) checkPort(addresses []netip.Addr, port uint16) error {
 // onPort returns an error unless the open tunnel has the port that a cluster uses. l.mu is held.
 func (l *late) onPort(port uint16) error {
 	if own := l.cfg.Underlay.Port; len(l.cfg.Networks) > 0 && own != port {
-		return fmt.Errorf("the networks of the configuration file use UDP port %d, and a host has only one VXLAN port: set underlay.port to %d here and at their peers, and restart overlayd", own, port)
+		return fmt.Errorf("the networks of the configuration file use UDP port %d, and a host has only one VXLAN port: "+
+			"set underlay.port to %d here and at their peers, and restart overlayd", own, port)
 	}
 	return nil
 }

@@ -47,9 +47,12 @@ var portCheck = &health.Check{
 }
 
 var membershipCheck = &health.Check{
-	Name: "membership_missing", Loss: true, Level: slog.LevelError, Message: "the data directory has a replica but no node.json; keeping the rules of that cluster",
-	Effect: "this host is out of its cluster, and its containers do not reach other hosts",
-	Remedy: "restore node.json and restart overlayd, or join the cluster again",
+	Name:    "membership_missing",
+	Loss:    true,
+	Level:   slog.LevelError,
+	Message: "the data directory has a replica but no node.json; keeping the rules of that cluster",
+	Effect:  "this host is out of its cluster, and its containers do not reach other hosts",
+	Remedy:  "restore node.json and restart overlayd, or join the cluster again",
 }
 
 // clusterRules passes to the host's ruleset what it must protect even without containers: the VXLAN port and the encrypted subnets.

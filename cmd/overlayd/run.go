@@ -150,7 +150,8 @@ func readyAttrs(cfg *config.Config, st vtep.Status, all []vtep.NetworkStatus, sc
 	}
 	for _, n := range all {
 		if n.Sandbox == "" { // a cluster may have a thousand
-			networks = append(networks, fmt.Sprintf("%s(vni %v, device %s, mtu %d, peers %d)", n.Name, n.VNI, n.Device, n.MTU, len(n.Peers)))
+			networks = append(networks, fmt.Sprintf("%s(vni %v, device %s, mtu %d, peers %d)",
+				n.Name, n.VNI, n.Device, n.MTU, len(n.Peers)))
 		}
 	}
 	for _, f := range st.Features {

@@ -22,7 +22,12 @@ func supervise(ctx context.Context, socket string, log *slog.Logger) error {
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
 	return handover.Run(ctx, handover.Config{
-		Program: program, Args: os.Args, Socket: socket, PodDir: os.Getenv(handover.PodVariable), Limits: handover.DefaultLimits(), Log: log,
+		Program: program,
+		Args:    os.Args,
+		Socket:  socket,
+		PodDir:  os.Getenv(handover.PodVariable),
+		Limits:  handover.DefaultLimits(),
+		Log:     log,
 	})
 }
 

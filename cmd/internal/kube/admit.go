@@ -59,7 +59,8 @@ func (e *enforcer) AdmitPod(ctx context.Context, req *overlaydv1.AdmitPodRequest
 func (e *enforcer) listPolicies(ctx context.Context, namespace string) (all []*networkingv1.NetworkPolicy) {
 	ctx, cancel := context.WithTimeout(ctx, confirmTime)
 	defer cancel()
-	_ = each(ctx, e.kube.networking, "networkpolicies", namespace, func(p *networkingv1.NetworkPolicy) { all = append(all, p) }) // see confirmTime
+	collect := func(p *networkingv1.NetworkPolicy) { all = append(all, p) }
+	_ = each(ctx, e.kube.networking, "networkpolicies", namespace, collect) // see confirmTime
 	return all
 }
 
@@ -70,7 +71,9 @@ func (e *enforcer) uncached(current *networkingv1.NetworkPolicy) bool {
 }
 
 // admit puts a pod's rules in place, and returns its addresses. It returns none if there is nothing to enforce.
-func (e *enforcer) admit(ctx context.Context, req *overlaydv1.AdmitPodRequest, current []*networkingv1.NetworkPolicy) ([]netip.Addr, error) {
+func (e *enforcer) admit(
+	ctx context.Context, req *overlaydv1.AdmitPodRequest, current []*networkingv1.NetworkPolicy,
+) ([]netip.Addr, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	addresses := convert.Addrs(req.Ips)

@@ -67,15 +67,21 @@ func newClient(config *rest.Config, namespace, node string, p *problems) (*clien
 		err = errors.Join(err, failed)
 		return opened
 	}
-	c.core, c.discovery, c.networking = open("/api", corev1.SchemeGroupVersion), open("/apis", discoveryv1.SchemeGroupVersion), open("/apis", networkingv1.SchemeGroupVersion)
+	c.core = open("/api", corev1.SchemeGroupVersion)
+	c.discovery = open("/apis", discoveryv1.SchemeGroupVersion)
+	c.networking = open("/apis", networkingv1.SchemeGroupVersion)
 	c.nodes = newWatched(c.core, "nodes", "", fields.Everything(), new(corev1.Node), p, c.policyChanged.Notify)
-	c.secrets = newWatched(c.core, "secrets", namespace, fields.OneTermEqualSelector("metadata.name", secretName), new(corev1.Secret), p, nil)
-	c.policies = newWatched(c.networking, "networkpolicies", "", fields.Everything(), new(networkingv1.NetworkPolicy), p, c.policyChanged.Notify)
+	ownSecret := fields.OneTermEqualSelector("metadata.name", secretName)
+	c.secrets = newWatched(c.core, "secrets", namespace, ownSecret, new(corev1.Secret), p, nil)
+	c.policies = newWatched(c.networking, "networkpolicies", "", fields.Everything(),
+		new(networkingv1.NetworkPolicy), p, c.policyChanged.Notify)
 	return c, err
 }
 
 // newWatched reports failed requests as a problem, because an informer retries them silently. changed may be nil.
-func newWatched(c *rest.RESTClient, resource, namespace string, selector fields.Selector, kind runtime.Object, p *problems, changed func()) (w watched) {
+func newWatched(
+	c *rest.RESTClient, resource, namespace string, selector fields.Selector, kind runtime.Object, p *problems, changed func(),
+) (w watched) {
 	var handler cache.ResourceEventHandlerFuncs
 	if changed != nil {
 		keys := new(changedKeys)
@@ -144,8 +150,11 @@ func apiProblem(err error) error {
 		if u, ok := errors.AsType[*url.Error](err); ok {
 			err = u.Err // the URL differs from one attempt to the next
 		}
-		return &problem{"APIServerUnreachable", fmt.Sprintf("the API server does not answer (%v); running pods keep their network, but no node joins or leaves", err),
-			"check the API server, and kube-proxy on this node"}
+		return &problem{
+			reason: "APIServerUnreachable",
+			text:   fmt.Sprintf("the API server does not answer (%v); running pods keep their network, but no node joins or leaves", err),
+			remedy: "check the API server, and kube-proxy on this node",
+		}
 	}
 	return err
 }
@@ -153,5 +162,8 @@ func apiProblem(err error) error {
 // each lists a resource page by page, bypassing the caches.
 func each[T runtime.Object](ctx context.Context, c *rest.RESTClient, resource, namespace string, f func(T)) error {
 	list := cache.NewListWatchFromClient(c, resource, namespace, fields.Everything())
-	return apiProblem(pager.New(list.ListWithContext).EachListItem(ctx, metav1.ListOptions{}, func(o runtime.Object) error { f(o.(T)); return nil }))
+	return apiProblem(pager.New(list.ListWithContext).EachListItem(ctx, metav1.ListOptions{}, func(o runtime.Object) error {
+		f(o.(T))
+		return nil
+	}))
 }

@@ -76,10 +76,16 @@ func otherNetwork(dir string, installed bool) error {
 	own := filepath.Base(conflist())
 	for _, e := range entries {
 		switch name := e.Name(); {
-		case e.IsDir(), name == own, !slices.Contains([]string{".conf", ".conflist", ".json"}, filepath.Ext(name)), strings.Contains(name, "multus"):
+		case e.IsDir(),
+			name == own,
+			!slices.Contains([]string{".conf", ".conflist", ".json"}, filepath.Ext(name)),
+			strings.Contains(name, "multus"):
 		case name < own, !installed && !runtimeDefault.MatchString(name):
-			return &problem{"OtherCNI", fmt.Sprintf("another pod network is configured in %s, so pods of this node do not use overlayd", filepath.Join(dir, name)),
-				"uninstall that network, delete the file, and drain and reboot the node"}
+			return &problem{
+				reason: "OtherCNI",
+				text:   fmt.Sprintf("another pod network is configured in %s, so pods of this node do not use overlayd", filepath.Join(dir, name)),
+				remedy: "uninstall that network, delete the file, and drain and reboot the node",
+			}
 		}
 	}
 	return err

@@ -35,8 +35,11 @@ func (f *podForwarding) reconcile(ctx context.Context, subnets []netip.Prefix, l
 	}
 	f.checked, f.err = time.Now(), nil
 	if err != nil {
-		f.err = &problem{"ForwardDrops", "the policy of the chain FORWARD may drop the packets of pods, and the agent cannot add a rule: " + err.Error(),
-			fmt.Sprintf("install iptables on the node, or accept packets from and to %v there", subnets)}
+		f.err = &problem{
+			reason: "ForwardDrops",
+			text:   "the policy of the chain FORWARD may drop the packets of pods, and the agent cannot add a rule: " + err.Error(),
+			remedy: fmt.Sprintf("install iptables on the node, or accept packets from and to %v there", subnets),
+		}
 	}
 	return f.err
 }

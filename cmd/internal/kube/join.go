@@ -54,7 +54,11 @@ func (j *joiner) reconcile(ctx context.Context, self *corev1.Node) error {
 		return err
 	}
 	if len(addresses(self)) == 0 {
-		return &problem{"NoNodeAddress", "the Node has no InternalIP, at which other nodes could reach it", "start the kubelet with --node-ip, or check the cloud controller manager"}
+		return &problem{
+			reason: "NoNodeAddress",
+			text:   "the Node has no InternalIP, at which other nodes could reach it",
+			remedy: "start the kubelet with --node-ip, or check the cloud controller manager",
+		}
 	}
 	r, err := j.kube.cachedRecord()
 	if err != nil {
@@ -152,7 +156,11 @@ func (j *joiner) takeOver(ctx context.Context, self *corev1.Node, r *record) err
 
 func daemonProblem(action string, err error) error {
 	if _, down := errors.AsType[*api.DialError](err); down {
-		return &problem{"DaemonDown", "the daemon does not run on this node", "see the log of the container daemon in this node's overlayd pod"}
+		return &problem{
+			reason: "DaemonDown",
+			text:   "the daemon does not run on this node",
+			remedy: "see the log of the container daemon in this node's overlayd pod",
+		}
 	} else if err != nil {
 		return fmt.Errorf("cannot %s: %s", action, api.Message(err))
 	}
@@ -179,8 +187,11 @@ func (j *joiner) follow(ctx context.Context, self *corev1.Node, r *record) error
 	case err != nil:
 		return err
 	case lost && r.Shared:
-		return &problem{"MajorityLost", "most managers are gone, and the cluster is not rebuilt because it has hosts or networks outside Kubernetes",
-			"run `overlayctl cluster recover` on a manager that is left, or restore a backup"}
+		return &problem{
+			reason: "MajorityLost",
+			text:   "most managers are gone, and the cluster is not rebuilt because it has hosts or networks outside Kubernetes",
+			remedy: "run `overlayctl cluster recover` on a manager that is left, or restore a backup",
+		}
 	case lost:
 		j.log.Warn("most managers are gone for good; rebuilding the cluster", "cluster", r.Cluster)
 		return cmp.Or(j.claim(ctx, self, r, r.settings), errWaiting)
@@ -190,7 +201,12 @@ func (j *joiner) follow(ctx context.Context, self *corev1.Node, r *record) error
 	if err := j.leave(ctx); err != nil {
 		return err
 	}
-	_, err = j.daemon.Join(ctx, &overlaydv1.JoinRequest{Token: r.Token, Remotes: r.Remotes, Name: memberName(self.Name), Advertise: addresses(self)})
+	_, err = j.daemon.Join(ctx, &overlaydv1.JoinRequest{
+		Token:     r.Token,
+		Remotes:   r.Remotes,
+		Name:      memberName(self.Name),
+		Advertise: addresses(self),
+	})
 	if err != nil {
 		return daemonProblem("join the cluster", err)
 	}
@@ -228,7 +244,8 @@ func (j *joiner) claim(ctx context.Context, self *corev1.Node, r *record, s sett
 // defaultSubnets returns the pod subnets of kubeadm, or else the /16 and the /56 around the podCIDRs of a Node.
 func defaultSubnets(ctx context.Context, c *client, n *corev1.Node) (string, error) {
 	var kubeadm corev1.ConfigMap
-	if err := c.core.Get().Namespace("kube-system").Resource("configmaps").Name("kubeadm-config").Do(ctx).Into(&kubeadm); err != nil && !apierrors.IsNotFound(err) {
+	request := c.core.Get().Namespace("kube-system").Resource("configmaps").Name("kubeadm-config")
+	if err := request.Do(ctx).Into(&kubeadm); err != nil && !apierrors.IsNotFound(err) {
 		return "", apiProblem(err)
 	}
 	var config struct {
@@ -267,7 +284,14 @@ func (j *joiner) found(ctx context.Context, self *corev1.Node, claim *record) er
 		return err
 	}
 	own := []string{res.Node.Id}
-	return j.kube.swap(ctx, claim, &record{settings: claim.settings, Cluster: res.ClusterId, Token: res.Tokens.Worker, Remotes: res.Tokens.Remotes, Managers: own, Members: own})
+	return j.kube.swap(ctx, claim, &record{
+		settings: claim.settings,
+		Cluster:  res.ClusterId,
+		Token:    res.Tokens.Worker,
+		Remotes:  res.Tokens.Remotes,
+		Managers: own,
+		Members:  own,
+	})
 }
 
 // mayLeave fails if the daemon's cluster has an operator's networks.
@@ -280,7 +304,11 @@ func (j *joiner) mayLeave(ctx context.Context) error {
 		return daemonProblem("list the networks", err)
 	}
 	if i := slices.IndexFunc(res.Networks, isForeign); i >= 0 {
-		return &problem{"OtherCluster", "overlayd on this node is in another cluster, which has the network " + res.Networks[i].Name, "run `overlayctl leave` on this node"}
+		return &problem{
+			reason: "OtherCluster",
+			text:   "overlayd on this node is in another cluster, which has the network " + res.Networks[i].Name,
+			remedy: "run `overlayctl leave` on this node",
+		}
 	}
 	return nil
 }

@@ -76,7 +76,12 @@ func (l *leader) publish(ctx context.Context, old *record, members []membership.
 	if err := cmp.Or(err, listErr); err != nil {
 		return nil, daemonProblem("read the cluster's state", err)
 	}
-	r := &record{Cluster: l.cluster, Token: tokens.Tokens.Worker, Remotes: tokens.Tokens.Remotes, Shared: slices.ContainsFunc(networks.Networks, isForeign)}
+	r := &record{
+		Cluster: l.cluster,
+		Token:   tokens.Tokens.Worker,
+		Remotes: tokens.Tokens.Remotes,
+		Shared:  slices.ContainsFunc(networks.Networks, isForeign),
+	}
 	for _, m := range members {
 		if m.Manager {
 			r.Managers = append(r.Managers, m.ID)
@@ -89,7 +94,8 @@ func (l *leader) publish(ctx context.Context, old *record, members []membership.
 	if pods := slices.DeleteFunc(networks.Networks, isForeign); len(pods) > 0 {
 		r.settings, err = settingsOf(pods[0])
 	} else {
-		r.settings, err = l.createNetwork(ctx, cmp.Or(old.settings, l.variables.over(existingSettings(old, l.kube.cachedNodes(), settings{}))))
+		fromVariables := l.variables.over(existingSettings(old, l.kube.cachedNodes(), settings{}))
+		r.settings, err = l.createNetwork(ctx, cmp.Or(old.settings, fromVariables))
 	}
 	return r, errors.Join(err, l.kube.swap(ctx, old, r))
 }
@@ -102,7 +108,11 @@ func (l *leader) createNetwork(ctx context.Context, s settings) (_ settings, err
 		}
 	}
 	_, err = l.daemon.CreateNetwork(ctx, &overlaydv1.CreateNetworkRequest{
-		Name: networkName, Subnets: strings.Split(s.Subnets, ","), Encrypted: s.Encrypted, Internal: true, IgnoreRoutes: true, // each agent checks its routes
+		Name:         networkName,
+		Subnets:      strings.Split(s.Subnets, ","),
+		Encrypted:    s.Encrypted,
+		Internal:     true,
+		IgnoreRoutes: true, // each agent checks its routes
 	})
 	if err != nil {
 		return s, &problem{"NoPodNetwork", "cannot create the pod network: " + api.Message(err), "check OVERLAYD_SUBNETS in the DaemonSet"}
@@ -136,13 +146,19 @@ func (l *leader) applySettings(ctx context.Context, old, r *record, nodes []*cor
 		return nil
 	}
 	refuse := func(why, remedy string) error {
-		return &problem{"SettingsNotApplied", fmt.Sprintf("the pod network keeps the settings %s, because %s", asJSON(r.settings), why), remedy}
+		return &problem{
+			reason: "SettingsNotApplied",
+			text:   fmt.Sprintf("the pod network keeps the settings %s, because %s", asJSON(r.settings), why),
+			remedy: remedy,
+		}
 	}
 	if r.Shared {
-		return refuse("a change rebuilds the cluster, which has hosts or networks outside Kubernetes", "remove those with `overlayctl node rm` and `overlayctl network rm`, or restore the variables of the DaemonSet")
+		return refuse("a change rebuilds the cluster, which has hosts or networks outside Kubernetes",
+			"remove those with `overlayctl node rm` and `overlayctl network rm`, or restore the variables of the DaemonSet")
 	}
 	for _, n := range nodes {
-		if its := n.Annotations[settingsAnnotation]; its != "" && its != l.variables.annotation(r.settings) && silentFor(n, time.Now()) == 0 {
+		its := n.Annotations[settingsAnnotation]
+		if its != "" && its != l.variables.annotation(r.settings) && silentFor(n, time.Now()) == 0 {
 			return refuse("some nodes still have other variables", "wait for `kubectl -n overlayd rollout status daemonset overlayd`")
 		}
 		blocks, _ := podCIDRs(n)

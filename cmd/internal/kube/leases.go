@@ -93,8 +93,11 @@ func restartStrays(dir string, subnets, blocks []netip.Prefix, log *slog.Logger)
 	if killed := killSandboxes(strays); killed > 0 {
 		log.Warn("restarting pods that have addresses of a former podCIDR", "pods", killed)
 	}
-	return &problem{strayPods, fmt.Sprintf("pods have addresses of a former podCIDR, such as %v, so other nodes do not reach them", example),
-		"delete these pods if the kubelet does not restart them"}
+	return &problem{
+		reason: strayPods,
+		text:   fmt.Sprintf("pods have addresses of a former podCIDR, such as %v, so other nodes do not reach them", example),
+		remedy: "delete these pods if the kubelet does not restart them",
+	}
 }
 
 // killSandboxes ends the pause processes of sandboxes, and returns their number.

@@ -62,8 +62,12 @@ func (p *podNetwork) reconcile(ctx context.Context, self *corev1.Node) error {
 	subnets := convert.Prefixes(p.host.Network.Subnets)
 	blocks, err := podCIDRs(self)
 	if i := slices.IndexFunc(blocks, func(b netip.Prefix) bool { return !cniconf.Fits(b, subnets) }); i >= 0 {
-		err = &problem{outsideSubnet, fmt.Sprintf("the podCIDR %v is not a block of at least 16 addresses in the pod network %s", blocks[i], strings.Join(p.host.Network.Subnets, ",")),
-			"set OVERLAYD_SUBNETS in the DaemonSet to the --cluster-cidr of kube-controller-manager"}
+		err = &problem{
+			reason: outsideSubnet,
+			text: fmt.Sprintf("the podCIDR %v is not a block of at least 16 addresses in the pod network %s",
+				blocks[i], strings.Join(p.host.Network.Subnets, ",")),
+			remedy: "set OVERLAYD_SUBNETS in the DaemonSet to the --cluster-cidr of kube-controller-manager",
+		}
 	}
 	p.runtime.refresh(ctx, p.log)
 	ownsNode, wrongFolder := p.runtime.checkConfig(confDir)
@@ -90,7 +94,8 @@ func (p *podNetwork) reconcile(ctx context.Context, self *corev1.Node) error {
 		lacking := probeShaping()
 		p.prepared, p.shapes = true, lacking == nil
 		if !p.shapes {
-			p.log.Warn("bandwidth annotations have no effect on this node: install the kernel module, and restart this pod", "error", lacking)
+			p.log.Warn("bandwidth annotations have no effect on this node: install the kernel module, and restart this pod",
+				"error", lacking)
 		}
 	}
 	opened := p.forward.reconcile(ctx, subnets, p.log)
@@ -147,7 +152,11 @@ func (p *podNetwork) take(ctx context.Context, node membership.Node) error {
 	err := p.host.Take(ctx, p.daemon, blocks)
 	if kind, _ := api.Info(err); kind == api.Exists {
 		what, _, _ := strings.Cut(api.Message(err), ": choose")
-		return &problem{"PodCIDRInUse", fmt.Sprintf("the podCIDRs %v overlap with addresses in use (%s)", blocks, what), "delete the Node that has them, or see `overlayctl endpoint ls pods`"}
+		return &problem{
+			reason: "PodCIDRInUse",
+			text:   fmt.Sprintf("the podCIDRs %v overlap with addresses in use (%s)", blocks, what),
+			remedy: "delete the Node that has them, or see `overlayctl endpoint ls pods`",
+		}
 	} else if err == nil {
 		p.log.Info("routing for the podCIDRs", "blocks", blocks)
 	}
@@ -210,7 +219,8 @@ func otherRoutes(subnets []netip.Prefix) error {
 	routes, err := route.Main()
 	for _, r := range routes {
 		to := route.Destination(&r)
-		if r.Type != unix.RTN_UNICAST || !slices.ContainsFunc(subnets, func(s netip.Prefix) bool { return s.Contains(to.Addr()) && to.Bits() >= s.Bits() }) {
+		coversRoute := func(s netip.Prefix) bool { return s.Contains(to.Addr()) && to.Bits() >= s.Bits() }
+		if r.Type != unix.RTN_UNICAST || !slices.ContainsFunc(subnets, coversRoute) {
 			continue
 		}
 		if l, err := netlink.LinkByIndex(r.LinkIndex); err == nil && !isPodDevice(l.Attrs().Name) {

@@ -86,7 +86,8 @@ func memberName(node string) string {
 func podCIDRs(n *corev1.Node) ([]netip.Prefix, error) {
 	if len(n.Spec.PodCIDRs) == 0 {
 		return nil, &problem{"NoPodCIDR", "the Node has no podCIDR, so its pods cannot get addresses",
-			"run kube-controller-manager with --allocate-node-cidrs and a --cluster-cidr that has room, as `kubeadm init --pod-network-cidr` does"}
+			"run kube-controller-manager with --allocate-node-cidrs and a --cluster-cidr that has room, " +
+				"as `kubeadm init --pod-network-cidr` does"}
 	}
 	return slices.SortedFunc(slices.Values(convert.Prefixes(n.Spec.PodCIDRs)), netip.Prefix.Compare), nil
 }
@@ -109,7 +110,8 @@ func asJSON(value any) []byte {
 
 // patch uses the status subresource, which can change annotations but not the spec.
 func (c *client) patch(ctx context.Context, n *corev1.Node, change object) error {
-	return apiProblem(c.core.Patch(types.StrategicMergePatchType).Resource("nodes").Name(n.Name).SubResource("status").Body(asJSON(change)).Do(ctx).Error())
+	request := c.core.Patch(types.StrategicMergePatchType).Resource("nodes").Name(n.Name).SubResource("status").Body(asJSON(change))
+	return apiProblem(request.Do(ctx).Error())
 }
 
 // annotations returns what the Node of a member should have. An empty record leaves the copy of the members as it is.
@@ -143,9 +145,14 @@ func (c *client) annotate(ctx context.Context, n *corev1.Node, want map[string]s
 // setNetwork sets the condition NetworkUnavailable.
 func (c *client) setNetwork(ctx context.Context, n *corev1.Node, reason string) error {
 	want := corev1.NodeCondition{
-		Type: corev1.NodeNetworkUnavailable, Status: corev1.ConditionTrue, Reason: reason, LastHeartbeatTime: metav1.Now(), LastTransitionTime: metav1.Now(),
+		Type:               corev1.NodeNetworkUnavailable,
+		Status:             corev1.ConditionTrue,
+		Reason:             reason,
+		LastHeartbeatTime:  metav1.Now(),
+		LastTransitionTime: metav1.Now(),
 		Message: map[string]string{
-			reasonReady: "overlayd routes the podCIDRs of this node", reasonNoBlock: "overlayd cannot use the podCIDRs of this node: see its Events",
+			reasonReady:       "overlayd routes the podCIDRs of this node",
+			reasonNoBlock:     "overlayd cannot use the podCIDRs of this node: see its Events",
 			reasonNoCNI:       "the container runtime does not find overlayd's CNI plugins or configuration: see the Events of this node",
 			reasonUnreachable: "other nodes do not reach overlayd on this node: see its Events",
 		}[reason],

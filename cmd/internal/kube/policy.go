@@ -83,7 +83,8 @@ func (e *enforcer) stop() {
 	defer e.mu.Unlock()
 	e.mode = ""
 	if err := e.writer.Close(); err != nil {
-		e.problems.log.Warn("cannot save all pods for a rollback; release 0.4.0 would deny other nodes' pods until its agent runs", "error", err)
+		e.problems.log.Warn("cannot save all pods for a rollback; release 0.4.0 would deny other nodes' pods until its agent runs",
+			"error", err)
 	}
 	if e.pods != nil {
 		e.pods.stop()

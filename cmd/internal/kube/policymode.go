@@ -89,11 +89,13 @@ func (p *policyCheck) reconcile(context.Context) error {
 	if err != nil {
 		return err
 	}
-	if found || slices.ContainsFunc(rules.Chains, func(c *firewall.Chain) bool { return slices.ContainsFunc(c.Table.Chains(), policyRules.MatchString) }) {
+	inPolicyTable := func(c *firewall.Chain) bool { return slices.ContainsFunc(c.Table.Chains(), policyRules.MatchString) }
+	if found || slices.ContainsFunc(rules.Chains, inPolicyTable) {
 		p.enforced = time.Now()
 		return nil
 	}
-	text, remedy := "nothing enforces them", "run `kubectl -n "+p.kube.namespace+" set env daemonset/overlayd -c agent "+policyVariable+"=enforce`"
+	text := "nothing enforces them"
+	remedy := "run `kubectl -n " + p.kube.namespace + " set env daemonset/overlayd -c agent " + policyVariable + "=enforce`"
 	var unaudited error
 	if p.mode == policyAudit && otherCNIOwns(confDir, p.kube.self()) {
 		remedy = "move the node to overlayd, which then audits them"
@@ -101,7 +103,8 @@ func (p *policyCheck) reconcile(context.Context) error {
 		unaudited = tooOld(p.kube.cachedNodes())
 		text, remedy = "overlayd only audits them", "see what they would deny with `overlayctl policy denials --cluster`, and then "+remedy
 	}
-	return errors.Join(&problem{"PolicyNotEnforced", "NetworkPolicies exist, but " + text + " on this node, so its pods accept all connections", remedy}, unaudited)
+	message := "NetworkPolicies exist, but " + text + " on this node, so its pods accept all connections"
+	return errors.Join(&problem{"PolicyNotEnforced", message, remedy}, unaudited)
 }
 
 // tooOld names the nodes whose agents know no policy.
@@ -116,6 +119,10 @@ func tooOld(nodes []*corev1.Node) error {
 		return nil
 	}
 	slices.Sort(names)
-	return &problem{"PolicyNodeTooOld", fmt.Sprintf("NetworkPolicies are neither enforced nor audited on these nodes, whose overlayd is older than 0.4.0: %.300s", strings.Join(names, ", ")),
-		"finish the rollout of the DaemonSet"}
+	return &problem{
+		reason: "PolicyNodeTooOld",
+		text: fmt.Sprintf("NetworkPolicies are neither enforced nor audited on these nodes, whose overlayd is older than 0.4.0: %.300s",
+			strings.Join(names, ", ")),
+		remedy: "finish the rollout of the DaemonSet",
+	}
 }

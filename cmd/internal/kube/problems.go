@@ -68,7 +68,11 @@ func (p *problems) reportsOf(err error) (out []*report) {
 		}
 	} else if err != nil && !errors.Is(err, errWaiting) && !apierrors.IsConflict(err) {
 		known, _ := errors.AsType[*problem](err)
-		out = append(out, &report{problem: *cmp.Or(known, &problem{reason: "ReconcileFailed", text: err.Error()}), node: p.node, weight: api.WeightRisk})
+		out = append(out, &report{
+			problem: *cmp.Or(known, &problem{reason: "ReconcileFailed", text: err.Error()}),
+			node:    p.node,
+			weight:  api.WeightRisk,
+		})
 	}
 	return out
 }
@@ -121,8 +125,9 @@ func (p *problems) post(ctx context.Context, c *client) error {
 	for ; len(p.queue) > 0; p.queue = p.queue[1:] {
 		r := p.queue[0]
 		event := &corev1.Event{
-			ObjectMeta:     metav1.ObjectMeta{GenerateName: "overlayd-"},
-			InvolvedObject: corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: r.node, UID: types.UID(r.node)}, // as the kubelet does
+			ObjectMeta: metav1.ObjectMeta{GenerateName: "overlayd-"},
+			// The kubelet also gives the Node's name as the UID.
+			InvolvedObject: corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: r.node, UID: types.UID(r.node)},
 			Source:         corev1.EventSource{Component: "overlayd", Host: p.node},
 			Type:           corev1.EventTypeWarning, Reason: r.reason, Message: fmt.Sprintf("%.1000s", printable.Line(r.Error())),
 			FirstTimestamp: metav1.NewTime(r.since), LastTimestamp: metav1.Now(), Count: 1,
@@ -130,7 +135,8 @@ func (p *problems) post(ctx context.Context, c *client) error {
 		if r.weight == api.WeightNotice {
 			event.Type = corev1.EventTypeNormal
 		}
-		if err := c.core.Post().Namespace(metav1.NamespaceDefault).Resource("events").Body(event).Do(ctx).Error(); err != nil && !apierrors.IsInvalid(err) {
+		request := c.core.Post().Namespace(metav1.NamespaceDefault).Resource("events").Body(event)
+		if err := request.Do(ctx).Error(); err != nil && !apierrors.IsInvalid(err) {
 			return apiProblem(err)
 		}
 	}

@@ -36,11 +36,19 @@ func (r *record) hasSettings() bool { return r != nil && r.settings != settings{
 
 func (c *client) decode(secret *corev1.Secret) (*record, error) {
 	if secret == nil {
-		return nil, &problem{"MissingSecret", fmt.Sprintf("the Secret %s/%s is missing, so no node can join", c.namespace, secretName), "apply the manifest again"}
+		return nil, &problem{
+			reason: "MissingSecret",
+			text:   fmt.Sprintf("the Secret %s/%s is missing, so no node can join", c.namespace, secretName),
+			remedy: "apply the manifest again",
+		}
 	}
 	r := &record{secret: secret}
 	if data := secret.Data[recordKey]; len(data) > 0 && json.Unmarshal(data, r) != nil {
-		return nil, &problem{"DamagedSecret", fmt.Sprintf("the Secret %s/%s cannot be read, so no node can join", c.namespace, secretName), "delete it, and apply the manifest again"}
+		return nil, &problem{
+			reason: "DamagedSecret",
+			text:   fmt.Sprintf("the Secret %s/%s cannot be read, so no node can join", c.namespace, secretName),
+			remedy: "delete it, and apply the manifest again",
+		}
 	}
 	return r, nil
 }

@@ -36,8 +36,11 @@ func probeHandler(ready func() bool) http.Handler {
 }
 
 // errOtherAgent is what `kubectl rollout undo` to such a release causes, because it keeps the DaemonSet's maxSurge.
-var errOtherAgent = &problem{"OtherAgent", "another program has removed the agent's socket, as a pod of release 0.4.0 or older does beside this one",
-	"to go back to such a release, apply its manifest, which ends each pod before it starts the next"}
+var errOtherAgent = &problem{
+	reason: "OtherAgent",
+	text:   "another program has removed the agent's socket, as a pod of release 0.4.0 or older does beside this one",
+	remedy: "to go back to such a release, apply its manifest, which ends each pod before it starts the next",
+}
 
 // serveDaemon answers the daemon and the CNI plugin. New pods need the socket, so it is created again when it is removed.
 func serveDaemon(ctx context.Context, w *workloads, p *problems, e *enforcer) error {

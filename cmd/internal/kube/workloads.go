@@ -75,7 +75,8 @@ func (w *workloads) list(ctx context.Context, namespace string) (*overlaydv1.Lis
 }
 
 func serviceOf(s *corev1.Service, endpoints []*discoveryv1.EndpointSlice) *overlaydv1.PodService {
-	out, byName := &overlaydv1.PodService{Name: s.Namespace + "/" + s.Name, Ips: convert.Texts(convert.Addrs(s.Spec.ClusterIPs))}, map[string]string{}
+	out := &overlaydv1.PodService{Name: s.Namespace + "/" + s.Name, Ips: convert.Texts(convert.Addrs(s.Spec.ClusterIPs))}
+	byName := map[string]string{}
 	for _, p := range s.Spec.Ports {
 		byName[p.Name] = fmt.Sprint(p.Port, "/", strings.ToLower(string(p.Protocol)))
 		out.Ports = append(out.Ports, byName[p.Name])

@@ -143,14 +143,22 @@ func (q *request) containerFix() string {
 	if q.verdict.Audited { // an enforced policy would begin to isolate the container
 		mode = "mode: audit, "
 	}
-	file := fmt.Sprintf("{network: %q, policies: [{name: %s, select: %q, %s%v: [%s]}]}", q.subject.Group, q.policyName(), own.Name, mode, q.direction, rule)
-	return fmt.Sprintf("add a policy for %s: `echo %s | overlayctl policy apply -`%s%s", own.Name, printable.Shell(file), more, q.alsoOpens(q.subject, own))
+	file := fmt.Sprintf("{network: %q, policies: [{name: %s, select: %q, %s%v: [%s]}]}",
+		q.subject.Group, q.policyName(), own.Name, mode, q.direction, rule)
+	return fmt.Sprintf("add a policy for %s: `echo %s | overlayctl policy apply -`%s%s",
+		own.Name, printable.Shell(file), more, q.alsoOpens(q.subject, own))
 }
 
 // revisionLabels differ between the pods of one workload, or change with its next rollout.
 var revisionLabels = []string{
-	"pod-template-hash", "pod-template-generation", "controller-revision-hash", "statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index",
-	"controller-uid", "batch.kubernetes.io/controller-uid", "batch.kubernetes.io/job-completion-index",
+	"pod-template-hash",
+	"pod-template-generation",
+	"controller-revision-hash",
+	"statefulset.kubernetes.io/pod-name",
+	"apps.kubernetes.io/pod-index",
+	"controller-uid",
+	"batch.kubernetes.io/controller-uid",
+	"batch.kubernetes.io/job-completion-index",
 }
 
 // podSelector selects a pod by all labels of its workload. A pod without any needs the returned command first.
@@ -162,7 +170,8 @@ func podSelector(s *policy.Subject) (selector policy.Selector, text, command str
 	if len(labels) == 0 {
 		name := strings.TrimPrefix(s.Name, s.Group+"/")
 		value := strings.TrimRight(name[:min(len(name), 63)], ".-")
-		command = fmt.Sprintf("run `kubectl -n %s label pod %s pod=%s`, and then ", printable.Shell(s.Group), printable.Shell(name), printable.Shell(value))
+		command = fmt.Sprintf("run `kubectl -n %s label pod %s pod=%s`, and then ",
+			printable.Shell(s.Group), printable.Shell(name), printable.Shell(value))
 		return policy.Selector{ID: s.ID}, fmt.Sprintf("podSelector: {matchLabels: {pod: %q}}", value), command
 	}
 	var pairs []string
@@ -186,19 +195,23 @@ func (q *request) podFix() string {
 	}
 	rule := fmt.Sprintf("{%s: [{%s}]}", peersKey(q.direction), item)
 	if q.packet.Protocol.HasPorts() {
-		rule = fmt.Sprintf("{%s: [{%s}], ports: [{protocol: %s, port: %d}]}", peersKey(q.direction), item, strings.ToUpper(q.packet.Protocol.String()), q.packet.Port)
+		rule = fmt.Sprintf("{%s: [{%s}], ports: [{protocol: %s, port: %d}]}",
+			peersKey(q.direction), item, strings.ToUpper(q.packet.Protocol.String()), q.packet.Port)
 	} else {
 		more += fmt.Sprintf("; that opens all ports too, because a NetworkPolicy cannot allow only %v", q.packet.Protocol)
 	}
 
 	own, ownText, labelOwn := podSelector(q.subject)
 	if p := q.narrowPolicy(own); p != nil {
-		return fmt.Sprintf("%sadd to the %v of %s: %s%s%s", first, q.direction, Kubernetes.Title(p), rule, more, q.alsoOpens(q.subject, p.Selector))
+		return fmt.Sprintf("%sadd to the %v of %s: %s%s%s",
+			first, q.direction, Kubernetes.Title(p), rule, more, q.alsoOpens(q.subject, p.Selector))
 	}
 	policyType := [...]string{policy.Ingress: "Ingress", policy.Egress: "Egress"}[q.direction]
-	object := fmt.Sprintf("{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {namespace: %q, name: %s}, spec: {%s, policyTypes: [%s], %v: [%s]}}",
+	object := fmt.Sprintf("{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {namespace: %q, name: %s}, spec: "+
+		"{%s, policyTypes: [%s], %v: [%s]}}",
 		q.subject.Group, q.policyName(), ownText, policyType, q.direction, rule)
-	return fmt.Sprintf("%s%sadd a NetworkPolicy: `echo %s | kubectl apply -f -`%s%s", first, labelOwn, printable.Shell(asJSON(object)), more, q.alsoOpens(q.subject, own))
+	return fmt.Sprintf("%s%sadd a NetworkPolicy: `echo %s | kubectl apply -f -`%s%s",
+		first, labelOwn, printable.Shell(asJSON(object)), more, q.alsoOpens(q.subject, own))
 }
 
 // asJSON converts YAML, because kubectl takes a text that begins with a brace for JSON.

@@ -19,7 +19,8 @@ func EditLabels(old policy.Labels, set, remove []string) (policy.Labels, error) 
 	maps.Copy(labels, old)
 	for i, key := range remove {
 		if _, has := labels[key]; !has {
-			return nil, api.Errorf(api.NotFound, fmt.Sprintf("remove_labels[%d]", i), "it has no label %.80q: see `overlayctl endpoint ls -o json`", key)
+			return nil, api.Errorf(api.NotFound, fmt.Sprintf("remove_labels[%d]", i), "it has no label %.80q: "+
+				"see `overlayctl endpoint ls -o json`", key)
 		}
 		delete(labels, key)
 	}

@@ -119,8 +119,12 @@ func (n *Network) World() *policy.World {
 	for _, r := range n.containers() {
 		stored := n.Stored(r)
 		e := &statev1.Endpoint{
-			Id: r.VTEPID(), Name: r.Name, Ips: r.IPs, AllowAddresses: r.AllowAddresses, Container: cmp.Or(r.Workload.Container(), stored.GetContainer()),
-			Aliases: slices.Concat(r.Aliases, r.Workload.Aliases, stored.GetAliases(), r.Identity.Names),
+			Id:             r.VTEPID(),
+			Name:           r.Name,
+			Ips:            r.IPs,
+			AllowAddresses: r.AllowAddresses,
+			Container:      cmp.Or(r.Workload.Container(), stored.GetContainer()),
+			Aliases:        slices.Concat(r.Aliases, r.Workload.Aliases, stored.GetAliases(), r.Identity.Names),
 		}
 		s := subjectOf(e, aliases)
 		s.Local, s.Host, s.Labels = true, r.Routes(), r.Identity.Labels

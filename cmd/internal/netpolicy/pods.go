@@ -11,10 +11,13 @@ import (
 )
 
 var podsCheck = &health.Check{
-	Level: slog.LevelWarn, Message: "cannot update the rules of NetworkPolicies; will retry", Resolved: "updated the rules of NetworkPolicies",
-	Name: "policy_rules", Loss: true,
-	Effect: "the former rules stay in force, and new pods do not start",
-	Remedy: "load the kernel modules nf_tables and nft_ct, and restart this node's overlayd pod",
+	Level:    slog.LevelWarn,
+	Message:  "cannot update the rules of NetworkPolicies; will retry",
+	Resolved: "updated the rules of NetworkPolicies",
+	Name:     "policy_rules",
+	Loss:     true,
+	Effect:   "the former rules stay in force, and new pods do not start",
+	Remedy:   "load the kernel modules nf_tables and nft_ct, and restart this node's overlayd pod",
 }
 
 // Pods is the daemon's side of the file.

@@ -30,7 +30,8 @@ var devicePattern = lazyregexp.MustCompile(`^([A-Za-z0-9._-]{1,15}|[A-Za-z0-9._-
 
 // check validates the decoded configuration, in key order.
 func (c *Config) check(facts Facts) error {
-	if err := cmp.Or(c.at("node", name(c.Node)), c.at("socket", socketPath(c.Socket)), c.at("metrics", listenAddress(c.Metrics))); err != nil {
+	err := cmp.Or(c.at("node", name(c.Node)), c.at("socket", socketPath(c.Socket)), c.at("metrics", listenAddress(c.Metrics)))
+	if err != nil {
 		return err
 	}
 	for i, f := range c.Disable {
@@ -39,14 +40,16 @@ func (c *Config) check(facts Facts) error {
 		}
 	}
 	if c.Queues < 0 || c.Queues > maxQueues {
-		return c.failf("queues", "%d is out of range: choose from 1 to %d, or omit the key to derive it from the number of CPUs", c.Queues, maxQueues)
+		return c.failf("queues", "%d is out of range: choose from 1 to %d, or omit the key to derive it from the number of CPUs",
+			c.Queues, maxQueues)
 	}
 	if c.BusyPoll < 0 || c.BusyPoll > maxBusyPoll {
 		return c.failf("busy_poll", "%d is out of range: choose from 0 to %d microseconds", c.BusyPoll, maxBusyPoll)
 	}
 	for i, d := range c.ClampMSS {
 		if !devicePattern.MatchString(d) {
-			return c.failf(fmt.Sprintf("clamp_mss[%d]", i), "%q is not a bridge name: write one as `ip link` shows it, such as docker0, or br-* for all that begin with br-", d)
+			return c.failf(fmt.Sprintf("clamp_mss[%d]", i), "%q is not a bridge name: "+
+				"write one as `ip link` shows it, such as docker0, or br-* for all that begin with br-", d)
 		}
 	}
 	if err := cmp.Or(c.checkUnderlay(), c.checkCluster()); err != nil {
@@ -120,7 +123,10 @@ func (c *Config) checkCluster() error {
 		}
 	}
 	k := &c.Cluster
-	if err := cmp.Or(c.fromOneTo("cluster.control_port", k.ControlPort, 65535), c.fromOneTo("cluster.gossip_port", k.GossipPort, 65535)); err != nil {
+	if err := c.fromOneTo("cluster.control_port", k.ControlPort, 65535); err != nil {
+		return err
+	}
+	if err := c.fromOneTo("cluster.gossip_port", k.GossipPort, 65535); err != nil {
 		return err
 	}
 	if k.ControlPort == k.GossipPort {
@@ -157,7 +163,8 @@ func (c *Config) checkPeer(a netip.Addr, facts Facts) error {
 	local := c.Underlay.Addresses
 	if len(local) > 0 && !slices.ContainsFunc(local, func(l netip.Addr) bool { return mtu.FamilyOf(l) == mtu.FamilyOf(a) }) {
 		f := mtu.FamilyOf(a)
-		return fmt.Errorf("%v is %v, but underlay.addresses holds no %v address: add one, or give the peer's %v address", a, f, f, mtu.FamilyOf(local[0]))
+		return fmt.Errorf("%v is %v, but underlay.addresses holds no %v address: add one, or give the peer's %v address",
+			a, f, f, mtu.FamilyOf(local[0]))
 	}
 	return nil
 }
@@ -220,7 +227,8 @@ func listenAddress(s string) error {
 	}
 	host, port, err := net.SplitHostPort(s)
 	if err != nil {
-		return fmt.Errorf("%q is not host:port: write it such as %s or [::1]:9789, or leave it empty to turn metrics off", s, DefaultMetrics)
+		return fmt.Errorf("%q is not host:port: write it such as %s or [::1]:9789, or leave it empty to turn metrics off",
+			s, DefaultMetrics)
 	}
 	if n, err := strconv.Atoi(port); err != nil || n < 0 || n > 65535 {
 		return fmt.Errorf("port %q is out of range: choose from 1 to 65535, or 0 for a free port", port)

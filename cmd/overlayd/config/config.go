@@ -58,9 +58,10 @@ type Config struct {
 type Underlay struct {
 	Port      int          `yaml:"port"`
 	Addresses []netip.Addr `yaml:"addresses"` // in order of preference; default: the sources of the routes to the peers
-	Allow     []string     `yaml:"allow"`     // interfaces and prefixes that traffic must not leave, or "any"; default: recorded at init or join
-	TTL       int          `yaml:"ttl"`
-	Checksum  string       `yaml:"checksum"` // auto, on or off
+	// Allow has the interfaces and prefixes that traffic must not leave, or "any". The default is recorded at init or join.
+	Allow    []string `yaml:"allow"`
+	TTL      int      `yaml:"ttl"`
+	Checksum string   `yaml:"checksum"` // auto, on or off
 }
 
 // Cluster configures the communication between cluster nodes.

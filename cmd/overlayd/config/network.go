@@ -41,7 +41,9 @@ func (c *Config) checkNetwork(i int, facts Facts, seen taken) error {
 		return err
 	}
 	if n.Encrypted {
-		return c.failf(base+".encrypted", "a static network cannot be encrypted, because its hosts have no identities for a key exchange: create a cluster, then run `overlayctl network create %s --encrypted`", n.Name)
+		return c.failf(base+".encrypted", "a static network cannot be encrypted, "+
+			"because its hosts have no identities for a key exchange: "+
+			"create a cluster, then run `overlayctl network create %s --encrypted`", n.Name)
 	}
 	if n.VNI == 0 {
 		return c.failf(base+".vni", "it is missing: choose a number from 1 to %d", addr.MaxVNI)
@@ -70,7 +72,8 @@ func (c *Config) checkPeers(n *Network, base string, facts Facts) error {
 		}
 	}
 	if len(n.Peers) == 0 && len(c.Underlay.Addresses) == 0 {
-		return c.failf(base+".peers", "there is no peer from whose route this host's address could be derived: set peers or underlay.addresses")
+		return c.failf(base+".peers", "there is no peer from whose route this host's address could be derived: "+
+			"set peers or underlay.addresses")
 	}
 	return nil
 }
@@ -90,7 +93,8 @@ func (c *Config) checkMTU(n *Network, base string) error {
 		return c.At(path, err)
 	}
 	if n.MTU < mtu.MinIPv4 || n.MTU > most {
-		return c.failf(path, "%d is out of range: choose from %d to %d, or omit the key to derive it from the underlay", n.MTU, mtu.MinIPv4, most)
+		return c.failf(path, "%d is out of range: choose from %d to %d, or omit the key to derive it from the underlay",
+			n.MTU, mtu.MinIPv4, most)
 	}
 	for _, p := range n.Addresses {
 		if p.Addr().Is6() && !n.MTU.CarriesIPv6() {
@@ -190,7 +194,8 @@ func hostPrefix(p netip.Prefix) error {
 		if a.Is4() {
 			return fmt.Errorf("%v is the address of the subnet itself: give a host address, such as %v/%d", p, a.Next(), p.Bits())
 		}
-		return fmt.Errorf("%v is the anycast address of the routers in the subnet (RFC 4291): give a host address, such as %v/%d", p, a.Next(), p.Bits())
+		return fmt.Errorf("%v is the anycast address of the routers in the subnet (RFC 4291): give a host address, such as %v/%d",
+			p, a.Next(), p.Bits())
 	}
 	if a.Is4() && !p.Contains(a.Next()) {
 		return fmt.Errorf("%v is the broadcast address of its subnet: give a host address", p)

@@ -59,7 +59,13 @@ func Observe(h *Host) *peerv1.Report {
 		if f.Lost {
 			weight = api.WeightLoss
 		}
-		d.Problems = append(d.Problems, &overlaydv1.Finding{Weight: weight, Check: f.Check, Problem: f.Problem, Effect: f.Effect, Remedy: f.Remedy})
+		d.Problems = append(d.Problems, &overlaydv1.Finding{
+			Weight:  weight,
+			Check:   f.Check,
+			Problem: f.Problem,
+			Effect:  f.Effect,
+			Remedy:  f.Remedy,
+		})
 	}
 	d.Problems = append(d.Problems, h.Cluster...)
 	if h.Local == nil {

@@ -44,9 +44,11 @@ func Listen(address string) (*Server, error) {
 			owner = link.TCPPortOwner(a.AddrPort())
 		}
 		owner = cmp.Or(owner, "another process")
-		return nil, fmt.Errorf("listen for metrics on %s: %s listens there already: set metrics to another address, or leave it empty", address, owner)
+		return nil, fmt.Errorf("listen for metrics on %s: %s listens there already: set metrics to another address, or leave it empty",
+			address, owner)
 	case errors.Is(err, unix.EADDRNOTAVAIL):
-		return nil, fmt.Errorf("listen for metrics on %s: no interface of this host has that address: set metrics to one that `ip address` shows", address)
+		return nil, fmt.Errorf("listen for metrics on %s: no interface of this host has that address: "+
+			"set metrics to one that `ip address` shows", address)
 	}
 	var op *net.OpError
 	if errors.As(err, &op) {

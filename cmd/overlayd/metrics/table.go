@@ -39,11 +39,16 @@ type metric struct {
 
 // table lists every metric of the VTEP.
 var table = []metric{
-	{"dns_refused_total", "Container DNS queries that got no answer from an upstream resolver, by reason.", []string{"reason"}, func(s *snapshot, add add) {
-		for reason, n := range s.dns {
-			add(float64(n), reason)
-		}
-	}},
+	{
+		"dns_refused_total",
+		"Container DNS queries that got no answer from an upstream resolver, by reason.",
+		[]string{"reason"},
+		func(s *snapshot, add add) {
+			for reason, n := range s.dns {
+				add(float64(n), reason)
+			}
+		},
+	},
 	{
 		"policy_gaps", "Ways around network policies that this node knows of. `overlayctl policy list` names them.",
 		[]string{"network", "kind", "intended"}, policyGaps,
@@ -72,7 +77,8 @@ var table = []metric{
 	},
 	ofCluster("cluster_copy_index", "Index of the last change applied to this node's replica of the cluster state.",
 		func(h *controlplane.Health) float64 { return float64(h.Index) }),
-	ofCluster("cluster_copy_confirmed_timestamp_seconds", "When this node's replica was last confirmed to be up to date, normally every minute; 0 = not since the daemon started.",
+	ofCluster("cluster_copy_confirmed_timestamp_seconds", "When this node's replica was last confirmed to be up to date, "+
+		"normally every minute; 0 = not since the daemon started.",
 		func(h *controlplane.Health) float64 {
 			if h.Confirmed.IsZero() {
 				return 0
@@ -172,13 +178,15 @@ var table = []metric{
 		func(p *vtep.PeerStatus) (float64, bool) { return float64(p.OverlayMTU), p.UnderlayMTU > 0 }),
 	perPath("peer_path_mtu_bytes", "Largest outer IP packet known to reach the peer.",
 		func(p *vtep.PathStatus) (float64, bool) { return float64(p.PathMTU), p.PathMTU > 0 }),
-	perPath("peer_path_proven", "Whether probes have confirmed the path MTU to the peer. If not, the route MTU is in use or the search is still running.",
+	perPath("peer_path_proven", "Whether probes have confirmed the path MTU to the peer. "+
+		"If not, the route MTU is in use or the search is still running.",
 		func(p *vtep.PathStatus) (float64, bool) {
 			return flag(p.Settled && p.Learned == vtep.LearnedProbe), p.PathMTU > 0
 		}),
 	perPath("peer_path_loss_ratio", "Round-trip loss ratio of test packets to the peer in the last measurement.",
 		func(p *vtep.PathStatus) (float64, bool) { return p.Loss.Ratio(), p.Loss.Sent > 0 }),
-	perPath("peer_path_dead_source_ports", "UDP source ports whose packets do not reach the peer, for example because one ECMP path is dead.",
+	perPath("peer_path_dead_source_ports", "UDP source ports whose packets do not reach the peer, "+
+		"for example because one ECMP path is dead.",
 		func(p *vtep.PathStatus) (float64, bool) { return float64(p.Loss.DeadPorts), p.Loss.Ports > 0 }),
 	perPath("peer_path_black_holes_total", "Times that the path MTU to the peer shrank without an ICMP error.",
 		func(p *vtep.PathStatus) (float64, bool) { return float64(p.BlackHoles), true }),

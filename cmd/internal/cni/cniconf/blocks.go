@@ -72,7 +72,13 @@ func (r *Routed) Find(ctx context.Context, c *api.Client) error {
 
 // Take makes the host an endpoint with the first address of each block. The managers refuse blocks that overlap.
 func (r *Routed) Take(ctx context.Context, c *api.Client, blocks []netip.Prefix) error {
-	req := &overlaydv1.AddEndpointRequest{Network: r.Network.GetId(), Netns: r.NetNS, Interface: r.device(), AllowAddresses: convert.Texts(blocks), CniConfig: r.File}
+	req := &overlaydv1.AddEndpointRequest{
+		Network:        r.Network.GetId(),
+		Netns:          r.NetNS,
+		Interface:      r.device(),
+		AllowAddresses: convert.Texts(blocks),
+		CniConfig:      r.File,
+	}
 	for _, block := range blocks {
 		req.Ips = append(req.Ips, block.Addr().Next().String())
 	}
@@ -93,7 +99,8 @@ func (r *Routed) Choose(ctx context.Context, c *api.Client, list string) error {
 	givesIPv6 := strings.Contains(list, ":")
 	tooSmall := bits > 32-leastHostBits
 	if (!subnet.IsValid() && !givesIPv6) || tooSmall {
-		return fmt.Errorf("network %s has no IPv4 subnet of /%d or larger to be divided among hosts: %s", name, 32-leastHostBits-blocksBits, another)
+		return fmt.Errorf("network %s has no IPv4 subnet of /%d or larger to be divided among hosts: %s",
+			name, 32-leastHostBits-blocksBits, another)
 	}
 	want, err := r.parseBlocks(list, bits)
 	if err != nil {
@@ -108,7 +115,8 @@ func (r *Routed) Choose(ctx context.Context, c *api.Client, list string) error {
 	case r.alreadyHas(want):
 		return nil
 	case r.Host != nil:
-		return fmt.Errorf("this host has the block %s of network %s: to change it, end its containers there and run: overlayctl endpoint rm %s %s",
+		return fmt.Errorf("this host has the block %s of network %s: to change it, end its containers there and run: "+
+			"overlayctl endpoint rm %s %s",
 			strings.Join(convert.Texts(r.Blocks), " and "), name, name, r.Host.GetId())
 	}
 
@@ -181,7 +189,8 @@ func (r *Routed) parseBlocks(list string, bits int) (blocks []netip.Prefix, err 
 		block, _ := netip.ParsePrefix(strings.TrimSpace(text))
 		switch subnet := ofFamily(r.subnets(), !strings.Contains(text, ":")); {
 		case !subnet.IsValid():
-			return nil, fmt.Errorf("%q is not a block of network %s, which has no subnet of that family: leave it out", text, r.Network.GetName())
+			return nil, fmt.Errorf("%q is not a block of network %s, which has no subnet of that family: leave it out",
+				text, r.Network.GetName())
 		case !Fits(block, r.subnets()):
 			if subnet.Addr().Is6() {
 				bits = min(subnet.Bits()+8, 128)

@@ -34,7 +34,8 @@ func (c *List) Leases() (out []Leases) {
 	dir := filepath.Join(cmp.Or(ipam.DataDir, defaultLeases), name)
 	files, _ := os.ReadDir(dir) // there is none before the first container
 	for _, set := range ipam.Ranges {
-		if len(set) == 0 || slices.ContainsFunc(set, func(r addresses) bool { return !r.RangeStart.IsValid() || r.RangeEnd.Less(r.RangeStart) }) {
+		lacksEnd := func(r addresses) bool { return !r.RangeStart.IsValid() || r.RangeEnd.Less(r.RangeStart) }
+		if len(set) == 0 || slices.ContainsFunc(set, lacksEnd) {
 			continue
 		}
 		l, size := Leases{Dir: dir, First: set[0].RangeStart, Last: set[len(set)-1].RangeEnd}, big.NewInt(int64(len(set)))

@@ -54,7 +54,8 @@ func (r *Routed) Configure(list *List, versions []string) {
 		}
 	}
 	if mtu, err := strconv.ParseUint(asJSON(ptp["mtu"]), 10, 32); err == nil && mtu > 0 && mtu < uint64(r.Host.GetMtu()) {
-		list.Warnings = append(list.Warnings, fmt.Sprintf(`"mtu": %d stays, though the network carries %d: remove the key and install again to use that`, mtu, r.Host.GetMtu()))
+		const warning = `"mtu": %d stays, though the network carries %d: remove the key and install again to use that`
+		list.Warnings = append(list.Warnings, fmt.Sprintf(warning, mtu, r.Host.GetMtu()))
 	} else {
 		list.set(ptp, "mtu", r.Host.GetMtu())
 	}
@@ -69,7 +70,10 @@ func (r *Routed) configureIPAM(list *List, ptp map[string]any) {
 		gateway, last := block.Addr().Next(), blockAt(block, block.Bits(), 1).Addr().Prev().Prev()
 		routes = append(routes, map[string]any{"dst": netip.PrefixFrom(gateway, 0).Masked().String()})
 		ranges = append(ranges, []map[string]string{{
-			"subnet": ofFamily(r.subnets(), gateway.Is4()).String(), "gateway": gateway.String(), "rangeStart": gateway.Next().String(), "rangeEnd": last.String(),
+			"subnet":     ofFamily(r.subnets(), gateway.Is4()).String(),
+			"gateway":    gateway.String(),
+			"rangeStart": gateway.Next().String(),
+			"rangeEnd":   last.String(),
 		}})
 	}
 	ipam, isObject := ptp["ipam"].(map[string]any)
@@ -99,7 +103,8 @@ func (r *Routed) covers(ranges any) bool {
 	}
 	for i, block := range r.Blocks {
 		if len(sets[i]) == 0 || slices.ContainsFunc(sets[i], func(a addresses) bool {
-			return !slices.Contains(r.subnets(), a.Subnet) || !block.Contains(a.Gateway) || !block.Contains(a.RangeStart) || !block.Contains(a.RangeEnd)
+			inBlock := block.Contains(a.Gateway) && block.Contains(a.RangeStart) && block.Contains(a.RangeEnd)
+			return !slices.Contains(r.subnets(), a.Subnet) || !inBlock
 		}) {
 			return false
 		}
@@ -162,12 +167,16 @@ func RoutedVersions(ctx context.Context, folders []string) ([]string, error) {
 			}
 			versions = slices.DeleteFunc(versions, func(v string) bool { return !slices.Contains(info.SupportedVersions(), v) })
 			if len(versions) == 0 || versions[0] > routedVersion {
-				return nil, fmt.Errorf("plugin %s knows the CNI versions %s, and a routed network needs one from 0.3.0 to %s that all its plugins know: install the package containernetworking-plugins again",
+				return nil, fmt.Errorf("plugin %s knows the CNI versions %s, "+
+					"and a routed network needs one from 0.3.0 to %s that all its plugins know: "+
+					"install the package containernetworking-plugins again",
 					path, strings.Join(info.SupportedVersions(), ", "), routedVersion)
 			}
 		}
 		if !found {
-			return nil, fmt.Errorf("there is no plugin %s in %s: install the package containernetworking-plugins, or give its directory with --bin-dir", name, strings.Join(folders, " or "))
+			return nil, fmt.Errorf("there is no plugin %s in %s: "+
+				"install the package containernetworking-plugins, or give its directory with --bin-dir",
+				name, strings.Join(folders, " or "))
 		}
 	}
 	return versions, nil

@@ -112,7 +112,8 @@ func (d *Directory) Find(ctx context.Context, text string) (m Match, err error) 
 		}
 	}
 	if notIP != nil && all != nil && m.Pod == nil && m.Service == nil {
-		err = api.Errorf(api.NotFound, "", "there is no running pod and no Service %q: write NAMESPACE/NAME, as in `kubectl get pods,services -A`", text)
+		err = api.Errorf(api.NotFound, "", "there is no running pod and no Service %q: "+
+			"write NAMESPACE/NAME, as in `kubectl get pods,services -A`", text)
 	}
 	return m, err
 }

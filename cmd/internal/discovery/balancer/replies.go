@@ -91,7 +91,13 @@ func (r replyRoute) netlink(device int) *netlink.Route {
 	if r.family == unix.AF_INET {
 		all = netip.IPv4Unspecified()
 	}
-	return &netlink.Route{Table: r.table, Dst: lookup.Network(netip.PrefixFrom(all, 0)), Gw: r.via.AsSlice(), LinkIndex: device, Protocol: replyProtocol}
+	return &netlink.Route{
+		Table:     r.table,
+		Dst:       lookup.Network(netip.PrefixFrom(all, 0)),
+		Gw:        r.via.AsSlice(),
+		LinkIndex: device,
+		Protocol:  replyProtocol,
+	}
 }
 
 // routeReplies makes the calling thread's namespace match replyRouting. It continues after a failed change, and returns the first error.

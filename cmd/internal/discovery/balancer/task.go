@@ -59,7 +59,8 @@ func (t *task) apply(want balance.Task) error {
 	change, err := t.nft.Apply(want.Rules())
 	if err == nil && change != nft.Unchanged && six.IsValid() {
 		_, err = ctflow.Delete(func(f ctflow.Flow) bool { // a UDP flow would stay with a former relay, or without one
-			return f.Original.Protocol == unix.IPPROTO_UDP && f.Original.Dst.Addr() == six && slices.ContainsFunc(want.Ports, func(p balance.Port) bool {
+			udpToTask := f.Original.Protocol == unix.IPPROTO_UDP && f.Original.Dst.Addr() == six
+			return udpToTask && slices.ContainsFunc(want.Ports, func(p balance.Port) bool {
 				return p.Protocol == unix.IPPROTO_UDP && p.Published == f.Original.Dst.Port() && want.TargetOf(p, six) != f.Reply.Src.Port()
 			})
 		})
@@ -85,7 +86,9 @@ func (t *task) setRelays(want *balance.Task, six netip.Addr) (problem error) {
 			listeners[p.Protocol], _ = holders.Listeners(p.Protocol) // without sock_diag, all ports are relayed
 		}
 		listens := func(a netip.Addr) bool {
-			return slices.ContainsFunc(listeners[p.Protocol], func(l holders.Listener) bool { return l.Takes(netip.AddrPortFrom(a, p.Target), want.Device) })
+			return slices.ContainsFunc(listeners[p.Protocol], func(l holders.Listener) bool {
+				return l.Takes(netip.AddrPortFrom(a, p.Target), want.Device)
+			})
 		}
 		four, key := want.Addresses[0].Addr(), balance.Port{Protocol: p.Protocol, Target: p.Target}
 		keep[key] = !want.ClientAddress

@@ -55,7 +55,15 @@ func (x index) get(network, name string) []*statev1.Endpoint {
 
 // New returns an empty Catalog.
 func New(nodes *liveness.Monitor) *Catalog {
-	return &Catalog{Changed: loop.NewSignal(), Nodes: nodes, aliases: index{}, replicas: index{}, tasks: index{}, services: index{}, networks: index{}}
+	return &Catalog{
+		Changed:  loop.NewSignal(),
+		Nodes:    nodes,
+		aliases:  index{},
+		replicas: index{},
+		tasks:    index{},
+		services: index{},
+		networks: index{},
+	}
 }
 
 // Change is a new version of an endpoint. Either may be nil.

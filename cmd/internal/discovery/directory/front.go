@@ -72,7 +72,14 @@ type frontSpec struct {
 func NewFronts(s *Servers, local *inventory.Inventory, store *fdstore.Store, h *health.Tracker) *Fronts {
 	f := new(Fronts)
 	f.set.Open = func(key sidecar.Key, ns *link.Namespace) (sidecar.Worker[frontSpec], error) {
-		w := &front{servers: s, local: local, path: key.Path, ns: ns, opened: time.Now(), slot: store.Slot("front" + filepath.Base(key.Path))}
+		w := &front{
+			servers: s,
+			local:   local,
+			path:    key.Path,
+			ns:      ns,
+			opened:  time.Now(),
+			slot:    store.Slot("front" + filepath.Base(key.Path)),
+		}
 		err := w.open()
 		if err == nil {
 			w.lease, err = newLease()
@@ -133,7 +140,9 @@ func (f *front) open() (err error) {
 		return err
 	}
 	// The loopback device of a new container may still be down.
-	config := net.ListenConfig{Control: setOptions([3]int{unix.SOL_IP, unix.IP_FREEBIND, 1}, [3]int{unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, frontBuffer})}
+	freeBind := [3]int{unix.SOL_IP, unix.IP_FREEBIND, 1}
+	receiveBuffer := [3]int{unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, frontBuffer}
+	config := net.ListenConfig{Control: setOptions(freeBind, receiveBuffer)}
 	config.SetMultipathTCP(false)
 	f.udp, err = listen(config.ListenPacket, "udp4")
 	if err != nil {
@@ -184,12 +193,17 @@ func setOptions(options ...[3]int) func(string, string, syscall.RawConn) error {
 // redirect returns the DNAT rules, which precede Docker's own.
 func redirect(udp, tcp int) *nft.Ruleset {
 	at, priority := embedded.Addr(), nftables.ChainPriorityRef(*nftables.ChainPriorityNATDest-1)
-	query := slices.Concat(nft.OfFamily(at), nft.Destination(at).Is(at.AsSlice()...), nft.Not(nft.Meta(expr.MetaKeyMARK, binary.NativeEndian.AppendUint32(nil, frontMark)...)))
-	return &nft.Ruleset{Chains: []nft.Chain{{Chain: nft.BaseChain("output", nftables.ChainTypeNAT, nftables.ChainHookOutput, priority), Rules: func(r *nft.Rules) {
-		for protocol, port := range map[byte]int{unix.IPPROTO_UDP: udp, unix.IPPROTO_TCP: tcp} {
-			r.Add("", query, nft.Protocol(protocol), nft.DestinationPort().Is(nft.U16(embedded.Port())...), nft.LoadPort(uint16(port)), nft.DNAT(at))
-		}
-	}}}}
+	marked := nft.Meta(expr.MetaKeyMARK, binary.NativeEndian.AppendUint32(nil, frontMark)...)
+	query := slices.Concat(nft.OfFamily(at), nft.Destination(at).Is(at.AsSlice()...), nft.Not(marked))
+	return &nft.Ruleset{Chains: []nft.Chain{{
+		Chain: nft.BaseChain("output", nftables.ChainTypeNAT, nftables.ChainHookOutput, priority),
+		Rules: func(r *nft.Rules) {
+			for protocol, port := range map[byte]int{unix.IPPROTO_UDP: udp, unix.IPPROTO_TCP: tcp} {
+				toDNSPort := nft.DestinationPort().Is(nft.U16(embedded.Port())...)
+				r.Add("", query, nft.Protocol(protocol), toDNSPort, nft.LoadPort(uint16(port)), nft.DNAT(at))
+			}
+		},
+	}}}
 }
 
 func (f *front) Apply(spec frontSpec) (err error) {

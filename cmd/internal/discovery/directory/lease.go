@@ -75,7 +75,8 @@ func loopbackSocket() (fd int, port uint16, err error) {
 	if err != nil {
 		return 0, 0, err
 	}
-	err = errors.Join(unix.SetsockoptInt(fd, unix.SOL_IP, unix.IP_FREEBIND, 1), unix.Bind(fd, &unix.SockaddrInet4{Addr: embedded.Addr().As4()}))
+	bindTo := &unix.SockaddrInet4{Addr: embedded.Addr().As4()}
+	err = errors.Join(unix.SetsockoptInt(fd, unix.SOL_IP, unix.IP_FREEBIND, 1), unix.Bind(fd, bindTo))
 	bound, errName := unix.Getsockname(fd)
 	if err != nil || errName != nil {
 		return 0, 0, errors.Join(err, errName, unix.Close(fd))
@@ -116,11 +117,15 @@ func leaseRules(port uint16) *nft.Ruleset {
 			Set:      nftables.Set{Name: leaseSet, KeyType: nftables.TypeIPAddr, Dynamic: true, HasTimeout: true, Timeout: leaseTime},
 			Elements: map[string]string{string(at.AsSlice()): ""}, // the lease begins at once, also while no datagram can be sent
 		}},
-		Chains: []nft.Chain{{Chain: nft.BaseChain("output", nftables.ChainTypeFilter, nftables.ChainHookOutput, nftables.ChainPriorityRaw), Rules: func(r *nft.Rules) {
-			r.Add("overlayd is alive", toServer, nft.Protocol(unix.IPPROTO_UDP), nft.DestinationPort().Is(nft.U16(port)...), renew)
-			for _, protocol := range []byte{unix.IPPROTO_UDP, unix.IPPROTO_TCP} {
-				r.Add("overlayd hangs, so Docker answers", toServer, nft.Protocol(protocol), nft.DestinationPort().Is(nft.U16(embedded.Port())...), expired, mark)
-			}
-		}}},
+		Chains: []nft.Chain{{
+			Chain: nft.BaseChain("output", nftables.ChainTypeFilter, nftables.ChainHookOutput, nftables.ChainPriorityRaw),
+			Rules: func(r *nft.Rules) {
+				r.Add("overlayd is alive", toServer, nft.Protocol(unix.IPPROTO_UDP), nft.DestinationPort().Is(nft.U16(port)...), renew)
+				for _, protocol := range []byte{unix.IPPROTO_UDP, unix.IPPROTO_TCP} {
+					r.Add("overlayd hangs, so Docker answers",
+						toServer, nft.Protocol(protocol), nft.DestinationPort().Is(nft.U16(embedded.Port())...), expired, mark)
+				}
+			},
+		}},
 	}
 }

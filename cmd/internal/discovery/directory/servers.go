@@ -85,7 +85,8 @@ func (s *Servers) Enable(resolvConf, netnsDir string, earlier []*endpoint.Record
 
 // answersAt reports whether a DNS server of a network answers at an address.
 func (s *Servers) answersAt(a netip.Addr) bool {
-	return vtep.IsResolver(a) || slices.ContainsFunc(s.replica.Networks(), func(n *statev1.Network) bool { return slices.Contains(convert.Addrs(n.Gateways), a) })
+	hasGateway := func(n *statev1.Network) bool { return slices.Contains(convert.Addrs(n.Gateways), a) }
+	return vtep.IsResolver(a) || slices.ContainsFunc(s.replica.Networks(), hasGateway)
 }
 
 // Start starts the server of a network, unless it runs. It reports whether it did.

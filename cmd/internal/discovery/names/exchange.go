@@ -36,7 +36,9 @@ func exchange(ctx context.Context, q *dns.Msg, dial func() (net.Conn, error)) (*
 		case errors.Is(err, os.ErrDeadlineExceeded):
 		case err != nil:
 			return nil, cmp.Or(ctx.Err(), err)
-		case len(r.Question) != 1 || !strings.EqualFold(r.Question[0].Name, q.Question[0].Name) || r.Question[0].Qtype != q.Question[0].Qtype:
+		case len(r.Question) != 1,
+			!strings.EqualFold(r.Question[0].Name, q.Question[0].Name),
+			r.Question[0].Qtype != q.Question[0].Qtype:
 			return nil, errors.New("the response does not match the query")
 		default:
 			return r, nil

@@ -146,7 +146,11 @@ func (f *Forwarder) end(client netip.Addr) {
 
 // Refusals counts the queries that got no answer from a resolver, by reason.
 func (f *Forwarder) Refusals() map[string]uint64 {
-	return map[string]uint64{"busy": f.refused.busy.Load(), "internal": f.refused.internal.Load(), "unanswered": f.refused.unanswered.Load()}
+	return map[string]uint64{
+		"busy":       f.refused.busy.Load(),
+		"internal":   f.refused.internal.Load(),
+		"unanswered": f.refused.unanswered.Load(),
+	}
 }
 
 // Upstreams returns how each of the host's resolvers has answered.
@@ -174,7 +178,9 @@ func (f *Forwarder) Forward(ctx context.Context, client netip.Addr, q *dns.Msg, 
 }
 
 // limit runs one query under the concurrency limits and timeout d, and counts failures.
-func (f *Forwarder) limit(ctx context.Context, client netip.Addr, d time.Duration, ask func(context.Context) (*dns.Msg, error)) (*dns.Msg, error) {
+func (f *Forwarder) limit(
+	ctx context.Context, client netip.Addr, d time.Duration, ask func(context.Context) (*dns.Msg, error),
+) (*dns.Msg, error) {
 	if err := f.begin(client); err != nil {
 		f.refused.busy.Add(1)
 		return nil, err
@@ -217,7 +223,8 @@ func (f *Forwarder) note(server netip.Addr, err error) {
 	maps.DeleteFunc(f.failed, func(s netip.Addr, _ time.Time) bool { return !slices.Contains(f.conf.servers, s) })
 	// A single unresolvable name times out just like a dead resolver, so also require a period without any response.
 	if f.Problem() == "" && time.Since(f.good) > 2*forwardTime {
-		text := fmt.Sprintf("the DNS server %v in %s does not answer, so containers can resolve only the names of their networks: check it, or configure another", server, f.file)
+		text := fmt.Sprintf("the DNS server %v in %s does not answer, so containers can resolve only the names of their networks: "+
+			"check it, or configure another", server, f.file)
 		f.health.SetText(resolverSilent, "", text, "resolver", server, "file", f.file, "error", err)
 	}
 }

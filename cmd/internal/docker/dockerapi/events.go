@@ -33,7 +33,8 @@ func (e Client) Follow(ctx context.Context, wake loop.Signal, observe func(Event
 
 // stream reads events until the connection ends, and reports whether it had connected.
 func (e Client) stream(ctx context.Context, observe func(Event)) bool {
-	req, err := e.request(ctx, http.MethodGet, "/events?"+filter("type", "container", "network", "service", "node", "plugin", "config"), nil)
+	query := filter("type", "container", "network", "service", "node", "plugin", "config")
+	req, err := e.request(ctx, http.MethodGet, "/events?"+query, nil)
 	if err != nil {
 		return false
 	}

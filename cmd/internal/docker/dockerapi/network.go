@@ -81,7 +81,8 @@ func (e Client) CreateNetwork(ctx context.Context, n Network) error {
 			return err
 		}
 		if v.major == 1 && v.minor < minorWithoutIPv4 {
-			return errors.New("a network without IPv4 needs Docker 28 or later: upgrade the engine, or use a network that has an IPv4 subnet too")
+			return errors.New("a network without IPv4 needs Docker 28 or later: " +
+				"upgrade the engine, or use a network that has an IPv4 subnet too")
 		}
 	}
 	return e.Do(ctx, http.MethodPost, "/networks/create", struct {

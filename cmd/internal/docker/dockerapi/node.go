@@ -41,5 +41,8 @@ func (e Client) Nodes(ctx context.Context) (all []Node, err error) {
 // that it has heard from. If that one has restarted, it answers from its own store, which may still be empty or old.
 func (e Client) HasLeader(ctx context.Context) bool {
 	var managers []Node
-	return e.Get(ctx, "/nodes?"+filter("role", "manager"), &managers) == nil && slices.ContainsFunc(managers, func(n Node) bool { return n.ManagerStatus.Leader })
+	if err := e.Get(ctx, "/nodes?"+filter("role", "manager"), &managers); err != nil {
+		return false
+	}
+	return slices.ContainsFunc(managers, func(n Node) bool { return n.ManagerStatus.Leader })
 }

@@ -26,7 +26,8 @@ type Endpoint struct {
 
 // Connect attaches a container of this engine to a network.
 func (e Client) Connect(ctx context.Context, network, container string, settings Endpoint) error {
-	return e.Do(ctx, http.MethodPost, "/networks/"+url.PathEscape(network)+"/connect", map[string]any{"Container": container, "EndpointConfig": settings}, nil)
+	body := map[string]any{"Container": container, "EndpointConfig": settings}
+	return e.Do(ctx, http.MethodPost, "/networks/"+url.PathEscape(network)+"/connect", body, nil)
 }
 
 // Disconnect detaches a container of this engine from a network.

@@ -80,7 +80,8 @@ func (d Driver) AcceptNetwork(ctx context.Context, n *dockerapi.Network) error {
 			return fmt.Errorf("this network is not in the cluster yet, and the earlier network %s still has its subnet: "+
 				"wait for the old tasks to stop, or run `overlayctl doctor` on a manager", old[0].Docker.Name)
 		}
-		err := errors.New("no Swarm manager has added this network to the cluster: run `overlayctl docker setup` and `overlayctl doctor` on a manager")
+		err := errors.New("no Swarm manager has added this network to the cluster: " +
+			"run `overlayctl docker setup` and `overlayctl doctor` on a manager")
 		if overlap := Conflict(d.tables(), n.Subnets()); overlap != nil {
 			return fmt.Errorf("%w; also, %w", err, overlap)
 		}

@@ -56,7 +56,8 @@ func NewNetworks(cfg Config) *Networks {
 	return &Networks{Config: cfg, assigned: map[string]adoption{}, waiting: map[string]time.Time{}}
 }
 
-var errUpgrade = errors.New("networks that Docker creates need a finished upgrade: run `overlayctl cluster finish-upgrade` when all nodes run 0.3.0 or later")
+var errUpgrade = errors.New("networks that Docker creates need a finished upgrade: " +
+	"run `overlayctl cluster finish-upgrade` when all nodes run 0.3.0 or later")
 
 // adoption is the last attempt to create a cluster network.
 type adoption struct {
@@ -124,7 +125,9 @@ func (p *Networks) Adopt(ctx context.Context, n *dockerapi.Network, swarm string
 	if swarm == "" && slices.ContainsFunc(t.Networks(), func(o *statev1.Network) bool {
 		return o.Docker.GetSwarm() == "" && cmp.Or(o.Docker.GetName(), o.Name) == n.Name
 	}) {
-		return errors.New("another host has created a network of this name first: remove this one (docker compose down, or docker network rm), and the other appears here; to change its settings, remove it on all hosts first")
+		return errors.New("another host has created a network of this name first: " +
+			"remove this one (docker compose down, or docker network rm), and the other appears here; " +
+			"to change its settings, remove it on all hosts first")
 	}
 	command := &statev1.Command{Kind: &statev1.Command_CreateNetwork{CreateNetwork: create}}
 	if swarm != "" {
@@ -138,7 +141,8 @@ func (p *Networks) Adopt(ctx context.Context, n *dockerapi.Network, swarm string
 	if raise.To > raise.From {
 		if old := awaited(t.Networks(), n.Subnets(), swarm, p.waited(n.ID)); old != nil {
 			raise.To = state.RulesVersion // as finish-upgrade does
-			return fmt.Errorf("the previous network with its subnet is still in use: wait for the containers in `overlayctl endpoint ls %s` "+
+			return fmt.Errorf("the previous network with its subnet is still in use: "+
+				"wait for the containers in `overlayctl endpoint ls %s` "+
 				"to stop; `overlayctl cluster finish-upgrade` allows both networks at once, but then %s", old.Name, raise.Effect())
 		}
 	}

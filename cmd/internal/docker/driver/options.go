@@ -35,7 +35,8 @@ func settingsOf(n *dockerapi.Network) (*statev1.CreateNetwork, error) {
 			return nil, fmt.Errorf("%v is a second subnet of its address family: give one larger subnet", s)
 		}
 		if s.Addr().Is6() && n.Options[dockerapi.StackOption] != "" {
-			return nil, errors.New("a Swarm assigns no IPv6 addresses for this driver: leave IPv6 out, or use a network of `overlayctl network create`")
+			return nil, errors.New("a Swarm assigns no IPv6 addresses for this driver: " +
+				"leave IPv6 out, or use a network of `overlayctl network create`")
 		}
 		create.Subnets = append(create.Subnets, s.String())
 	}
@@ -50,11 +51,13 @@ func settingsOf(n *dockerapi.Network) (*statev1.CreateNetwork, error) {
 		case optionMTU:
 			size, err := overlayMTU(n.Options[key], create.Encrypted)
 			if err != nil {
-				return nil, fmt.Errorf("the option %s=%.32q is not usable: %w; without it, overlayd finds the MTU", key, n.Options[key], err)
+				return nil, fmt.Errorf("the option %s=%.32q is not usable: %w; without it, overlayd finds the MTU",
+					key, n.Options[key], err)
 			}
 			create.Mtu = uint32(size)
 		default:
-			return nil, fmt.Errorf("the driver option %.64q is unknown: remove it; overlayd knows encrypted, %s and %s", key, optionMTU, optionMulticast)
+			return nil, fmt.Errorf("the driver option %.64q is unknown: remove it; overlayd knows encrypted, %s and %s",
+				key, optionMTU, optionMulticast)
 		}
 	}
 	return create, nil
@@ -106,7 +109,14 @@ func originOf(n *dockerapi.Network, swarm string) (*statev1.DockerNetwork, error
 
 // CopyOf returns the Docker network for the other engines. Its addresses come from the cluster.
 func CopyOf(n *statev1.Network, driver string) dockerapi.Network {
-	out := dockerapi.Network{Name: n.Docker.Name, Driver: driver, Internal: !n.WayOut, Attachable: true, Labels: unpair(n.Docker.Labels), Options: unpair(n.Docker.Options)}
+	out := dockerapi.Network{
+		Name:       n.Docker.Name,
+		Driver:     driver,
+		Internal:   !n.WayOut,
+		Attachable: true,
+		Labels:     unpair(n.Docker.Labels),
+		Options:    unpair(n.Docker.Options),
+	}
 	out.Labels[LabelOrigin] = n.Docker.Id
 	out.SetSubnets(driver, convert.Prefixes(n.Subnets))
 	for _, g := range convert.Addrs(n.Docker.Gateways) {
@@ -151,7 +161,8 @@ func Conflict(t *state.Replica, subnets []netip.Prefix) error {
 	for _, s := range subnets {
 		for _, n := range t.Networks() {
 			if slices.ContainsFunc(convert.Prefixes(n.Subnets), s.Overlaps) {
-				return fmt.Errorf("the subnet %v overlaps with network %s of the cluster: use that network, or %s", s, cmp.Or(n.Docker.GetName(), n.Name), remedy)
+				return fmt.Errorf("the subnet %v overlaps with network %s of the cluster: use that network, or %s",
+					s, cmp.Or(n.Docker.GetName(), n.Name), remedy)
 			}
 		}
 		for _, n := range t.Nodes() {

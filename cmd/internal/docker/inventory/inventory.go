@@ -223,7 +223,10 @@ func (v *Inventory) Resolves(sandbox, name string) (resolves, listed bool) {
 	}
 	for _, c := range v.running {
 		for _, at := range c.Networks {
-			resolves = resolves || shared[at.NetworkID] && (slices.Contains(at.local, name) || slices.Contains(at.local, strings.TrimSuffix(name, "."+at.Network)))
+			if resolves || !shared[at.NetworkID] {
+				continue
+			}
+			resolves = slices.Contains(at.local, name) || slices.Contains(at.local, strings.TrimSuffix(name, "."+at.Network))
 		}
 	}
 	return resolves, len(shared) > 0

@@ -129,7 +129,8 @@ func (h history) next(p *Plan) (group []Step, err error) {
 		}
 		h[key]++
 		if h[key] > 1 && s.edit != nil && !s.waits {
-			return nil, fmt.Errorf("something else has changed the networks or labels of %s back: pause deployments and other migrations", s.Name)
+			return nil, fmt.Errorf("something else has changed the networks or labels of %s back: pause deployments and other migrations",
+				s.Name)
 		} else if h[key] > mostWaits && s.Action != Check {
 			return nil, fmt.Errorf("the step \"%s %s\" does not last: check `docker service ps` and `docker network ls`", s.Action, s.Name)
 		}
@@ -234,7 +235,8 @@ func (m *Migration) remove(ctx context.Context, n *dockerapi.Network) error {
 func (m *Migration) connect(ctx context.Context, c *container, to *move) error {
 	if c.local {
 		settings := c.networks[to.from.Name]
-		settings.Aliases = slices.DeleteFunc(slices.Clone(settings.Aliases), func(name string) bool { return name == shortID(c.id) }) // Docker adds it
+		// Docker adds the short ID itself.
+		settings.Aliases = slices.DeleteFunc(slices.Clone(settings.Aliases), func(name string) bool { return name == shortID(c.id) })
 		if err := m.Docker.Connect(ctx, to.target(), c.id, settings); err != nil {
 			return fmt.Errorf("connect the container %s to %s: %w", c.name, to.to.Name, err)
 		}
@@ -242,7 +244,8 @@ func (m *Migration) connect(ctx context.Context, c *container, to *move) error {
 		m.report("Waiting for you to run `%s` on %s. Add --alias for each of its aliases.", connectCommand(c, to), c.host)
 		if err := retry(ctx, m.Timeout, func() error {
 			var attachments []task
-			if err := m.Docker.Get(ctx, "/tasks?"+dockerapi.Filters(map[string][]string{"runtime": {"attachment"}}), &attachments); err != nil {
+			query := dockerapi.Filters(map[string][]string{"runtime": {"attachment"}})
+			if err := m.Docker.Get(ctx, "/tasks?"+query, &attachments); err != nil {
 				return err
 			}
 			on := func(network string) bool {
@@ -251,7 +254,8 @@ func (m *Migration) connect(ctx context.Context, c *container, to *move) error {
 				})
 			}
 			if on(to.from.ID) && !on(to.to.ID) {
-				return fmt.Errorf("the container %s would lose its servers: run `%s` on %s, or stop it", c.name, connectCommand(c, to), c.host)
+				return fmt.Errorf("the container %s would lose its servers: run `%s` on %s, or stop it",
+					c.name, connectCommand(c, to), c.host)
 			}
 			return nil
 		}); err != nil {

@@ -96,7 +96,8 @@ func (m *Migration) check(ctx context.Context, of *move) error {
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("the check of %s failed, because %w; run `overlayctl doctor --cluster`, or skip the check with --no-check", of.to.Name, err)
+		return fmt.Errorf("the check of %s failed, because %w; run `overlayctl doctor --cluster`, or skip the check with --no-check",
+			of.to.Name, err)
 	}
 	if result != "" {
 		m.report("%s", result)
@@ -164,7 +165,8 @@ func (m *Migration) pingAcross(ctx context.Context, network string, targets []ta
 			return "", errors.New(api.Message(err))
 		}
 		if !res.Arrived {
-			return "", fmt.Errorf("a ping of %s does not reach %s (see `overlayctl explain --send %v %v`)", first.service, t.service, first.to, t.to)
+			return "", fmt.Errorf("a ping of %s does not reach %s (see `overlayctl explain --send %v %v`)",
+				first.service, t.service, first.to, t.to)
 		}
 		reached[t.node] = true
 	}

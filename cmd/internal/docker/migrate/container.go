@@ -71,7 +71,8 @@ func (p *planner) warnOfContainer(c *container, m *move) {
 		return
 	}
 	p.warn("The container %s stays on %s too. Afterwards, run `docker network disconnect %[2]s %[1]s` on %[3]s. "+
-		"If it was created on %[2]s, create it again on %[4]s instead, or Docker 24.0.7 and later may fail to start it.", c.name, from, c.host, to)
+		"If it was created on %[2]s, create it again on %[4]s instead, or Docker 24.0.7 and later may fail to start it.",
+		c.name, from, c.host, to)
 }
 
 // warnOfNetworkMode also applies to an older engine, because its upgrade would bring the failure.

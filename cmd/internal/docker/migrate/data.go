@@ -198,11 +198,13 @@ func (p *planner) compareData() {
 		})
 		switch {
 		case s.needsSpareNode():
-			p.changes(dataKind, name, holds, "its host port or its limit of replicas sends a start-first update to another node", useStopFirst)
+			p.changes(dataKind, name, holds, "its host port or its limit of replicas sends a start-first update to another node",
+				useStopFirst)
 		case len(homes) == 1, !s.Spec.writesLocalData():
 			p.keeps(dataKind, name, holds)
 		case bySlot:
-			p.changes(dataKind, name, holds, "an update may give a slot another of these nodes, without its data", "run each slot as a service with a constraint")
+			p.changes(dataKind, name, holds, "an update may give a slot another of these nodes, without its data",
+				"run each slot as a service with a constraint")
 		case s.Spec.update().Order == startFirst:
 			p.changes(dataKind, name, holds, "a start-first update may leave one of these nodes without a task", useStopFirst)
 		default: // a node that has just lost its task has the fewest, and gets the next
@@ -218,7 +220,8 @@ func (p *planner) warnOfAnonymousVolumes(s *service) {
 	}
 	for _, m := range s.Spec.TaskTemplate.ContainerSpec.Mounts {
 		if m.isAnonymous() {
-			p.warn("The volume of %s at %s has no name, so each new task gets an empty one. Copy what you need from it first.", s.Spec.Name, m.Target)
+			p.warn("The volume of %s at %s has no name, so each new task gets an empty one. Copy what you need from it first.",
+				s.Spec.Name, m.Target)
 		}
 	}
 }

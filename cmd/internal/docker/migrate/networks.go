@@ -90,7 +90,8 @@ func (p *planner) chooseMoves() {
 		if p.Rollback {
 			p.refuse("%s is neither a twin that is to move nor the original of one: see `docker network ls`", name)
 		} else {
-			p.refuse("%s is not an overlay network that is to move: see `docker network ls --filter driver=overlay`; the ingress network stays", name)
+			p.refuse("%s is not an overlay network that is to move: see `docker network ls --filter driver=overlay`; "+
+				"the ingress network stays", name)
 		}
 	}
 }
@@ -161,7 +162,8 @@ func (p *planner) checkDestination(want, have *dockerapi.Network) {
 	losesEncryption := allocated && want.Encrypted() && !have.Encrypted()
 	losesAttachable := want.Attachable && !have.Attachable
 	if wrongDriver || losesEncryption || losesAttachable || have.Internal != want.Internal {
-		p.refuse("the network %s exists, but not with the driver %s and the same settings for internal, attachable and encrypted: remove it", have.Name, want.Driver)
+		p.refuse("the network %s exists, but not with the driver %s and the same settings for internal, "+
+			"attachable and encrypted: remove it", have.Name, want.Driver)
 	}
 }
 

@@ -132,7 +132,14 @@ func plan(s *snapshot, o Options) *Plan {
 
 func newPlanner(s *snapshot, o Options) *planner {
 	p := &planner{snapshot: s, Options: o}
-	p.out = Plan{Rollback: o.Rollback, Networks: []Network{}, Services: []Service{}, Steps: []Step{}, Refusals: []string{}, Warnings: []string{}}
+	p.out = Plan{
+		Rollback: o.Rollback,
+		Networks: []Network{},
+		Services: []Service{},
+		Steps:    []Step{},
+		Refusals: []string{},
+		Warnings: []string{},
+	}
 	p.out.Invariants = []Invariant{}
 	p.chooseMoves()
 	p.index()
@@ -248,7 +255,15 @@ func (p *planner) chooseCanary(steps []Step) {
 	best, lowest := 0, 0
 	for i, step := range steps {
 		risk, s := 0, step.service
-		for _, bad := range []bool{!step.waits, s.replicas() == 0, s.interrupted(), len(s.Spec.EndpointSpec.Ports) > 0, s.Spec.update().Order == stopFirst} {
+		// Each drawback outweighs all that follow it.
+		drawbacks := []bool{
+			!step.waits,
+			s.replicas() == 0,
+			s.interrupted(),
+			len(s.Spec.EndpointSpec.Ports) > 0,
+			s.Spec.update().Order == stopFirst,
+		}
+		for _, bad := range drawbacks {
 			risk *= 2
 			if bad {
 				risk++
@@ -301,7 +316,14 @@ func (p *planner) planDetach(depths map[*service]int) {
 	var steps []Step
 	for _, s := range p.affected {
 		if !s.job() && !p.switches(s) && p.anyMove(func(m *move) bool { return s.uses(m.from.ID) }) {
-			steps = append(steps, Step{Name: s.Spec.Name, Group: depths[s], service: s, edit: p.detach, waits: !p.onSource(s), moved: p.hasLeft})
+			steps = append(steps, Step{
+				Name:    s.Spec.Name,
+				Group:   depths[s],
+				service: s,
+				edit:    p.detach,
+				waits:   !p.onSource(s),
+				moved:   p.hasLeft,
+			})
 		}
 	}
 	p.add(Detach, steps)

@@ -18,7 +18,8 @@ func (p *planner) warnOfPolicies() {
 		return
 	}
 	if p.Rollback && p.cluster.policiesUnknown {
-		p.warn("It is unknown which network policies end with the rollback, because overlayd does not list them. Docker's overlays enforce none.")
+		p.warn("It is unknown which network policies end with the rollback, because overlayd does not list them. " +
+			"Docker's overlays enforce none.")
 	}
 	for _, g := range p.gapsAfterwards() {
 		if !p.endsProtection(g) {
@@ -62,7 +63,8 @@ func (p *planner) comparePolicies() {
 	const fix = "name only the networks without policies"
 	for _, g := range p.gapsAfterwards() {
 		if p.endsProtection(g) {
-			p.changes(policyKind, strings.Join(g.Containers, ","), "a network policy decides who reaches "+coverage.List(g.Containers), "afterwards "+g.Problem(), fix)
+			holds := "a network policy decides who reaches " + coverage.List(g.Containers)
+			p.changes(policyKind, strings.Join(g.Containers, ","), holds, "afterwards "+g.Problem(), fix)
 		}
 	}
 	for _, s := range p.affected {
@@ -83,7 +85,8 @@ func (p *planner) comparePolicies() {
 		}
 		begun := slices.ContainsFunc(p.affected, func(s *service) bool { return !s.job() && s.Spec.on(m.to.ID) })
 		if len(names) > 0 && !begun {
-			p.changes(policyKind, m.from.Name, fmt.Sprintf("%s enforces network policy (%s)", m.from.Name, coverage.List(names)), "Docker's overlay enforces none", fix)
+			holds := fmt.Sprintf("%s enforces network policy (%s)", m.from.Name, coverage.List(names))
+			p.changes(policyKind, m.from.Name, holds, "Docker's overlay enforces none", fix)
 		}
 	}
 }
@@ -127,7 +130,13 @@ func (p *planner) worlds() map[string]*policy.World {
 		}
 		w := worlds[x.Network]
 		isolates := [2]bool{policy.Ingress: slices.Contains(x.Isolates, "ingress"), policy.Egress: slices.Contains(x.Isolates, "egress")}
-		w.Policies = append(w.Policies, policy.Policy{Group: x.Network, Name: x.Name, Selector: selector, Audit: x.Mode == policyfile.Audit, Isolates: isolates})
+		w.Policies = append(w.Policies, policy.Policy{
+			Group:    x.Network,
+			Name:     x.Name,
+			Selector: selector,
+			Audit:    x.Mode == policyfile.Audit,
+			Isolates: isolates,
+		})
 	}
 	return worlds
 }

@@ -21,9 +21,11 @@ func (p *planner) findRefusals() {
 		switch n := &m.from; {
 		case p.Rollback:
 		case n.EnableIPv6:
-			p.refuse("the network %s has IPv6, which a Swarm does not assign for %s: name only the other networks", n.Name, dockerapi.StackDriver)
+			p.refuse("the network %s has IPv6, which a Swarm does not assign for %s: name only the other networks",
+				n.Name, dockerapi.StackDriver)
 		case n.Settings() != "" || n.IPAM != nil && n.IPAM.Driver != "" && n.IPAM.Driver != "default":
-			p.refuse("the network %s takes its addresses from --config-from or an IPAM plugin, which its twin cannot share: name only the other networks", n.Name)
+			p.refuse("the network %s takes its addresses from --config-from or an IPAM plugin, which its twin cannot share: "+
+				"name only the other networks", n.Name)
 		}
 	}
 	for _, s := range p.affected {
@@ -48,9 +50,12 @@ func (p *planner) checkNodes() {
 		switch {
 		case !n.ready(), !n.runsTasks() && n.Spec.Role != "manager": // a drained manager may become the leader, which needs the plugin
 		case !n.HasPlugin(dockerapi.StackDriver):
-			p.refuse("the node %s lacks the plugin %s: run the command that `overlayctl docker setup` prints there, and allow 20 s for the node to report it", name, dockerapi.StackDriver)
+			p.refuse("the node %s lacks the plugin %s: "+
+				"run the command that `overlayctl docker setup` prints there, and allow 20 s for the node to report it",
+				name, dockerapi.StackDriver)
 		case member == nil:
-			p.refuse("the node %s is not in this host's overlayd cluster: run the command that `overlayctl docker setup` prints there", name)
+			p.refuse("the node %s is not in this host's overlayd cluster: run the command that `overlayctl docker setup` prints there",
+				name)
 		case member.Status != api.NodeReady:
 			p.refuse("overlayd on the node %s does not answer: start it there, or run `overlayctl doctor --cluster`", name)
 		}
@@ -69,7 +74,8 @@ func (p *planner) checkService(s *service) {
 		return
 	}
 	if err := s.unsettled(); err != nil && !p.Rollback && p.untouched(s) {
-		p.refuse("the service %s is not ready, because %v: wait, repair it, or scale it to 0; see `docker service ps --no-trunc %[1]s`", name, err)
+		p.refuse("the service %s is not ready, because %v: wait, repair it, or scale it to 0; see `docker service ps --no-trunc %[1]s`",
+			name, err)
 	}
 	p.checkPlacement(s)
 	p.checkNetworkLabels(s)
@@ -85,12 +91,14 @@ func (p *planner) checkPlacement(s *service) {
 		}
 		activeHere := func(t *task) bool { return t.NodeID == n.ID && t.active() }
 		if n.Spec.Availability == "pause" && s.Spec.Mode.Global != nil && s.count(activeHere) > 0 {
-			p.refuse("the Swarm does not update the global service %s on the paused node %s: run `docker node update --availability active %[2]s`", name, n.Description.Hostname)
+			p.refuse("the Swarm does not update the global service %s on the paused node %s: "+
+				"run `docker node update --availability active %[2]s`", name, n.Description.Hostname)
 		}
 	}
 	onEveryNode := s.replicas() > 0 && (s.Spec.Mode.Global != nil || s.replicas() >= hosts)
 	if onEveryNode && s.Spec.holdsHostPort() && s.Spec.update().Order == startFirst {
-		p.refuse("the service %s cannot start a new task beside the old one, which holds its host port: run `docker service update --update-order stop-first %[1]s`", name)
+		p.refuse("the service %s cannot start a new task beside the old one, which holds its host port: "+
+			"run `docker service update --update-order stop-first %[1]s`", name)
 	}
 }
 
@@ -102,7 +110,8 @@ func (p *planner) checkNetworkLabels(s *service) {
 	name := s.Spec.Name
 	for _, key := range networkLabels(&s.Spec) {
 		if n := p.network(s.Spec.Labels[key]); n == nil || !s.Spec.on(n.ID) {
-			p.refuse("the label %s=%s names no network of the service %s, so Traefik would choose one at random: correct it with `docker service update --label-add`", key, s.Spec.Labels[key], name)
+			p.refuse("the label %s=%s names no network of the service %s, so Traefik would choose one at random: "+
+				"correct it with `docker service update --label-add`", key, s.Spec.Labels[key], name)
 		}
 	}
 }
@@ -146,10 +155,12 @@ func (p *planner) warnOfService(s *service) {
 func (p *planner) warnOfReferences(s *service, m *move) {
 	// Traefik may read its provider's network from a file, if its arguments and environment do not set it.
 	if isTraefik(&s.Spec) && len(providerSettings(&s.Spec)) == 0 {
-		p.warn("If a configuration file of %s sets the provider's network to %s, change it to %s afterwards.", s.Spec.Name, m.from.Name, m.to.Name)
+		p.warn("If a configuration file of %s sets the provider's network to %s, change it to %s afterwards.",
+			s.Spec.Name, m.from.Name, m.to.Name)
 	}
 	if what := p.mention(&s.Spec, &m.from); what != "" {
-		p.warn("The settings or labels of %s contain %s. The new network is %s, with the subnet %s.", s.Spec.Name, what, m.to.Name, subnetOf(&m.to))
+		p.warn("The settings or labels of %s contain %s. The new network is %s, with the subnet %s.",
+			s.Spec.Name, what, m.to.Name, subnetOf(&m.to))
 	}
 }
 

@@ -108,7 +108,8 @@ func (m *Migration) readEngine(ctx context.Context) (engine, error) {
 	var info struct{ Swarm engine }
 	switch err := m.Docker.Get(ctx, "/info", &info); {
 	case err != nil:
-		return engine{}, fmt.Errorf("the Docker engine does not answer: start it and run this as root, or give its socket with --engine: %w", err)
+		return engine{}, fmt.Errorf("the Docker engine does not answer: "+
+			"start it and run this as root, or give its socket with --engine: %w", err)
 	case info.Swarm.LocalNodeState == "locked":
 		return engine{}, errors.New("this manager of the Swarm is locked: run `docker swarm unlock`")
 	case !info.Swarm.ControlAvailable:

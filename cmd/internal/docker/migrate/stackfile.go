@@ -129,7 +129,10 @@ func mapping(key string, values map[string]string) []string {
 	return section(key, lines)
 }
 
-var plainText, keyword = lazyregexp.MustCompile(`^[a-zA-Z]([\w.:-]*\w)?$`), lazyregexp.MustCompile(`(?i)^(y|n|yes|no|on|off|true|false|null)$`)
+var (
+	plainText = lazyregexp.MustCompile(`^[a-zA-Z]([\w.:-]*\w)?$`)
+	keyword   = lazyregexp.MustCompile(`(?i)^(y|n|yes|no|on|off|true|false|null)$`)
+)
 
 // scalar quotes a string unless YAML reads it unchanged.
 func scalar(text string) string {

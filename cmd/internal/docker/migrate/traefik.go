@@ -27,7 +27,8 @@ const (
 var (
 	providerFlag = lazyregexp.MustCompile(`(?i)^--providers\.(?:docker|swarm)\.network$`)
 	// providerSetting also matches within a shell's command line. The second group is the network.
-	providerSetting = lazyregexp.MustCompile(`(?i)(--providers\.(?:docker|swarm)\.network(?:=|\s+)|^TRAEFIK_PROVIDERS_(?:DOCKER|SWARM)_NETWORK=)["']?([\w.-]+)`)
+	providerSetting = lazyregexp.MustCompile(
+		`(?i)(--providers\.(?:docker|swarm)\.network(?:=|\s+)|^TRAEFIK_PROVIDERS_(?:DOCKER|SWARM)_NETWORK=)["']?([\w.-]+)`)
 )
 
 // networkLabels returns the keys of a service's labels that name Traefik's network.
@@ -40,7 +41,9 @@ func isNetworkLabel(key string) bool {
 }
 
 func hasLabelBelow(s *spec, prefix string) bool {
-	return slices.ContainsFunc(slices.Collect(maps.Keys(s.Labels)), func(key string) bool { return strings.HasPrefix(strings.ToLower(key), prefix) })
+	return slices.ContainsFunc(slices.Collect(maps.Keys(s.Labels)), func(key string) bool {
+		return strings.HasPrefix(strings.ToLower(key), prefix)
+	})
 }
 
 func isBackend(s *spec) bool {

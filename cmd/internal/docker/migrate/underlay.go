@@ -109,7 +109,8 @@ func (p *planner) comparePaths() {
 	}
 	if len(p.underlay.peers) == 0 {
 		p.changes(pathKind, "unknown", "Docker's overlay has a data path between the nodes",
-			"this engine has no overlay network that shows it, so it may differ from overlayd's", "run the command on a manager that runs a task")
+			"this engine has no overlay network that shows it, so it may differ from overlayd's",
+			"run the command on a manager that runs a task")
 		return
 	}
 	found := len(p.out.Invariants)
@@ -141,8 +142,10 @@ func (p *planner) compareDataPaths() {
 		if slices.ContainsFunc(p.cluster.nodes, usesOnlyDataPath) {
 			continue
 		}
-		p.changes(pathKind, address, "Docker's overlay has the data path address "+address, "overlayd may send that node's traffic over another network",
-			fmt.Sprintf("run `overlayctl node update --advertise %s --underlay INTERFACE` on that node, with the interface of that address", address))
+		p.changes(pathKind, address, "Docker's overlay has the data path address "+address,
+			"overlayd may send that node's traffic over another network",
+			fmt.Sprintf("run `overlayctl node update --advertise %s --underlay INTERFACE` on that node, with the interface of that address",
+				address))
 	}
 }
 
@@ -168,8 +171,10 @@ func (p *planner) compareDevices(nodes []node, peers []netip.Addr) []string {
 			continue
 		}
 		name := n.Description.Hostname
-		p.changes(pathKind, name, "Docker's overlay leaves this host by "+strings.Join(dockers, ", "), fmt.Sprintf("overlayd reaches %s by %s", name, ours[0]),
-			"run `overlayctl node update --advertise ADDRESS --underlay INTERFACE` on each node, with the address and the interface of Docker's data path")
+		p.changes(pathKind, name, "Docker's overlay leaves this host by "+strings.Join(dockers, ", "),
+			fmt.Sprintf("overlayd reaches %s by %s", name, ours[0]),
+			"run `overlayctl node update --advertise ADDRESS --underlay INTERFACE` on each node, "+
+				"with the address and the interface of Docker's data path")
 	}
 	return dockers
 }
@@ -220,7 +225,8 @@ func (p *planner) comparePortFilters() {
 	}
 	holds := "the nodes' firewalls decide who reaches the published ports of " + namesOf(publishers)
 	if p.underlay.filtersErr != nil {
-		p.changes(portsKind, "unknown", holds, "overlayd cannot read them ("+api.Message(p.underlay.filtersErr)+")", "see `overlayctl doctor --cluster`")
+		p.changes(portsKind, "unknown", holds, "overlayd cannot read them ("+api.Message(p.underlay.filtersErr)+")",
+			"see `overlayctl doctor --cluster`")
 		return
 	}
 	for _, f := range p.underlay.filters {

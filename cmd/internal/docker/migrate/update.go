@@ -92,7 +92,8 @@ func (m *Migration) readService(ctx context.Context, id string) (*service, error
 	if err := m.Docker.Get(ctx, "/services/"+id, &s); err != nil {
 		return nil, err
 	}
-	err := errors.Join(m.Docker.Get(ctx, "/tasks?"+dockerapi.Filters(map[string][]string{"service": {id}}), &s.tasks), m.Docker.Get(ctx, "/nodes", &nodes))
+	ofService := dockerapi.Filters(map[string][]string{"service": {id}})
+	err := errors.Join(m.Docker.Get(ctx, "/tasks?"+ofService, &s.tasks), m.Docker.Get(ctx, "/nodes", &nodes))
 	s.tasks = onReadyNodes(s.tasks, nodes)
 	return &s, err
 }

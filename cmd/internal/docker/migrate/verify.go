@@ -131,7 +131,8 @@ func (m *Migration) observeMesh(ctx context.Context, p *planner, onOverlayd bool
 		}
 		for _, x := range s.Spec.meshPorts() {
 			if x.Protocol == "tcp" && x.PublishedPort != 0 {
-				o.answers[fmt.Sprintf("the published port %d of %s", x.PublishedPort, s.Spec.Name)] = dial(ctx, netip.AddrPortFrom(host, x.PublishedPort))
+				subject := fmt.Sprintf("the published port %d of %s", x.PublishedPort, s.Spec.Name)
+				o.answers[subject] = dial(ctx, netip.AddrPortFrom(host, x.PublishedPort))
 			}
 		}
 	}

@@ -51,7 +51,8 @@ func (p *Plugin) requestPool(_ context.Context, in *poolRequest) (any, error) {
 		}
 		p.mu.Unlock()
 		if many {
-			return nil, fmt.Errorf("the engine rejects subnet %v of network %s: does it overlap a route of this host? See `ip route`, or specify it with --subnet", n.Subnets[i], n.Name)
+			return nil, fmt.Errorf("the engine rejects subnet %v of network %s: "+
+				"does it overlap a route of this host? See `ip route`, or specify it with --subnet", n.Subnets[i], n.Name)
 		}
 	}
 	// Returning a gateway stops the engine from requesting a gateway address, which would use up one address per host.
@@ -81,7 +82,8 @@ func (p *Plugin) networkFor(in *poolRequest) (Network, int, error) {
 				return n, i, nil
 			}
 		}
-		return Network{}, 0, fmt.Errorf("no network of the cluster has the subnet %v: use one of %s, or make it: overlayctl network create NAME --subnet %v",
+		return Network{}, 0, fmt.Errorf("no network of the cluster has the subnet %v: use one of %s, or make it: "+
+			"overlayctl network create NAME --subnet %v",
 			want.Masked(), list(all), want.Masked())
 	}
 	name := in.Options[optionNetwork]
@@ -184,7 +186,8 @@ func (p *Plugin) requestAddress(ctx context.Context, in *addressRequest) (any, e
 			return map[string]any{"Address": netip.PrefixFrom(ip, subnet.Bits()).String(), "Data": map[string]string{}}, nil
 		}
 	}
-	return nil, errors.Join(fmt.Errorf("the cluster allocated no address in %v: recreate the Docker network", subnet), p.cluster.Remove(ctx, e.ID))
+	noAddress := fmt.Errorf("the cluster allocated no address in %v: recreate the Docker network", subnet)
+	return nil, errors.Join(noAddress, p.cluster.Remove(ctx, e.ID))
 }
 
 // half is a dual-stack lease whose IPv4 address the engine has received. The IPv6 request that may follow does not
@@ -289,7 +292,8 @@ func (p *Plugin) gateway(network string, subnet netip.Prefix, want netip.Addr) (
 		case own >= 0:
 			return nil, fmt.Errorf("the gateway of network %s is %v: leave --gateway out", n.Name, n.Gateways[own])
 		}
-		return nil, fmt.Errorf("network %s has no gateway: leave --gateway out; containers reach the outside by Docker's own bridge", n.Name)
+		return nil, fmt.Errorf("network %s has no gateway: leave --gateway out; containers reach the outside by Docker's own bridge",
+			n.Name)
 	}
 	return nil, errors.New("the network is no longer in the cluster: remove the Docker network")
 }

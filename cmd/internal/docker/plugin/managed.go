@@ -45,7 +45,8 @@ func install(ctx context.Context, name, socket, driver string, relay []byte) err
 		if err != nil {
 			return err
 		}
-		if err := e.Send(ctx, http.MethodPost, "/plugins/create?name="+name, "application/x-tar", bytes.NewReader(archive), nil); err != nil {
+		createPath := "/plugins/create?name=" + name
+		if err := e.Send(ctx, http.MethodPost, createPath, "application/x-tar", bytes.NewReader(archive), nil); err != nil {
 			return fmt.Errorf("create the plugin %s: %w", name, err)
 		}
 	case refused:

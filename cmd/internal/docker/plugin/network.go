@@ -39,7 +39,9 @@ func (p *Plugin) createNetwork(ctx context.Context, in *networkRequest) (any, er
 	}
 	for _, d := range pools {
 		if d.AddressSpace != addressSpace {
-			return nil, errors.New("the Docker engine would assign the same addresses on every host: add --ipam-driver overlayd (in Compose: ipam: {driver: overlayd}); services of a Swarm use the networks NAME_swarm, which overlayd makes")
+			return nil, errors.New("the Docker engine would assign the same addresses on every host: " +
+				"add --ipam-driver overlayd (in Compose: ipam: {driver: overlayd}); " +
+				"services of a Swarm use the networks NAME_swarm, which overlayd makes")
 		}
 		s, err := netip.ParsePrefix(d.Pool)
 		if err != nil {
@@ -50,7 +52,8 @@ func (p *Plugin) createNetwork(ctx context.Context, in *networkRequest) (any, er
 			return nil, fmt.Errorf("no network of the cluster has the subnet %v: use one of %s", s, list(all))
 		}
 		if _, asked := in.Options.Generic[optionEncrypted]; asked && !all[i].Encrypted {
-			return nil, fmt.Errorf("network %s of the cluster is not encrypted, and that cannot be changed: leave --opt encrypted out, or make another one: overlayctl network create NAME --encrypted", all[i].Name)
+			return nil, fmt.Errorf("network %s of the cluster is not encrypted, and that cannot be changed: "+
+				"leave --opt encrypted out, or make another one: overlayctl network create NAME --encrypted", all[i].Name)
 		}
 	}
 	return nil, nil
@@ -109,7 +112,8 @@ func (p *Plugin) leasedAs(addresses ...string) (Endpoint, error) {
 				return e, nil
 			}
 		}
-		return Endpoint{}, fmt.Errorf("%v is not leased to this host: start the container again; if that does not help, remove the Docker network and create it again", a.Addr())
+		return Endpoint{}, fmt.Errorf("%v is not leased to this host: start the container again; "+
+			"if that does not help, remove the Docker network and create it again", a.Addr())
 	}
 	return Endpoint{}, errors.New("the endpoint has no address: make the Docker network with --ipam-driver overlayd")
 }

@@ -99,7 +99,8 @@ func Listen(socket string) (net.Listener, error) {
 	}
 	if c, err := net.DialTimeout("unix", socket, time.Second); err == nil {
 		_ = c.Close() // the connection was only a probe
-		return fail(errors.New("another overlayd listens there: give each of them a socket of its own (docker.plugin in the configuration)"))
+		return fail(errors.New("another overlayd listens there: " +
+			"give each of them a socket of its own (docker.plugin in the configuration)"))
 	}
 	if err := os.MkdirAll(filepath.Dir(socket), 0o755); err != nil {
 		return fail(err)

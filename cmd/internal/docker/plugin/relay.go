@@ -38,7 +38,8 @@ func relay(socket string, timeout time.Duration, log *slog.Logger) http.Handler 
 			if !errors.Is(err, context.Canceled) {
 				log.Warn("overlayd does not answer", "call", r.URL.Path, "error", err)
 			}
-			reply(w, http.StatusBadGateway, failure{"overlayd does not run on this host: start it (systemctl start overlayd), and then the container again"})
+			reply(w, http.StatusBadGateway, failure{"overlayd does not run on this host: " +
+				"start it (systemctl start overlayd), and then the container again"})
 		},
 		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 	})

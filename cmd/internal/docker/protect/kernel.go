@@ -85,7 +85,14 @@ func (c change) apply() error {
 // applyRoute adds the new route before it deletes the old ones, so that no packet sees Docker's.
 func (c change) applyRoute() error {
 	convert := func(r facts.Route) *netlink.Route {
-		out := &netlink.Route{Dst: route.Network(r.Dst), LinkIndex: r.Link, Protocol: facts.OwnProtocol, MTU: r.MTU, Priority: r.Metric, Src: r.Source.AsSlice()}
+		out := &netlink.Route{
+			Dst:       route.Network(r.Dst),
+			LinkIndex: r.Link,
+			Protocol:  facts.OwnProtocol,
+			MTU:       r.MTU,
+			Priority:  r.Metric,
+			Src:       r.Source.AsSlice(),
+		}
 		if r.Dst.Addr().Is4() {
 			out.Scope = netlink.SCOPE_LINK
 		}

@@ -189,8 +189,12 @@ func (p *Protector) pass(ctx context.Context, docker string) (done []change, err
 func (p *Protector) observe(s *state) {
 	remotes, uplinks := s.remotes(), ""
 	for _, r := range s.Host.Routes {
-		if l := s.Host.Link(r.Link); l != nil && slices.ContainsFunc(remotes, r.Dst.Contains) && !strings.Contains(uplinks, fmt.Sprintln(l.Name, l.MTU, r.MTU)) {
-			uplinks += fmt.Sprintln(l.Name, l.MTU, r.MTU)
+		l := s.Host.Link(r.Link)
+		if l == nil || !slices.ContainsFunc(remotes, r.Dst.Contains) {
+			continue
+		}
+		if line := fmt.Sprintln(l.Name, l.MTU, r.MTU); !strings.Contains(uplinks, line) {
+			uplinks += line
 		}
 	}
 	moved := uplinks != "" && p.uplinks != "" && uplinks != p.uplinks

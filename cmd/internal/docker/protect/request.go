@@ -16,7 +16,8 @@ import (
 // ProtectDocker implements that method of overlayd.v1.SwarmService. A nil Protector refuses.
 func (p *Protector) ProtectDocker(ctx context.Context, req *overlaydv1.ProtectDockerRequest) (*overlaydv1.ProtectDockerResponse, error) {
 	if p == nil {
-		return nil, api.Errorf(api.Refused, "", "this overlayd does not follow a Docker engine: set docker.engine and docker.plugin in its configuration, and restart it")
+		return nil, api.Errorf(api.Refused, "", "this overlayd does not follow a Docker engine: "+
+			"set docker.engine and docker.plugin in its configuration, and restart it")
 	}
 	p.mu.Lock()
 	old, limited := cmp.Or(p.setting, new(setting)), p.bridges
@@ -46,7 +47,8 @@ func (p *Protector) verify(ctx context.Context, res *overlaydv1.ProtectDockerRes
 	}
 	v := judge(s, try(s.crossings(), int(res.PathMtu)))
 	if len(v.failed) > 0 {
-		return api.Errorf(api.Refused, "", "protection is on with a path MTU of %d, but %s: run the command again with a lower --mtu, and see `overlayctl doctor`",
+		return api.Errorf(api.Refused, "", "protection is on with a path MTU of %d, but %s: "+
+			"run the command again with a lower --mtu, and see `overlayctl doctor`",
 			res.PathMtu, strings.Join(v.failed, "; "))
 	}
 	res.Verified, res.Unverified = v.verified, v.unverified
@@ -74,7 +76,8 @@ func (p *Protector) change(ctx context.Context, next *setting, res *overlaydv1.P
 		err = errors.Join(err, p.Bridges(bridges, 0))
 	}
 	if err != nil {
-		return api.Errorf(api.Refused, "", "the setting is saved, but some changes failed: %w; the kernel needs nftables with the family bridge", err)
+		return api.Errorf(api.Refused, "", "the setting is saved, but some changes failed: %w; "+
+			"the kernel needs nftables with the family bridge", err)
 	}
 	for _, c := range done {
 		res.Changes = append(res.Changes, c.String())
@@ -96,7 +99,9 @@ type known struct {
 }
 
 // preview measures the paths, and returns the setting and the changes that a request asks for.
-func preview(ctx context.Context, engine string, req *overlaydv1.ProtectDockerRequest, k known) (next *setting, res *overlaydv1.ProtectDockerResponse, err error) {
+func preview(
+	ctx context.Context, engine string, req *overlaydv1.ProtectDockerRequest, k known,
+) (next *setting, res *overlaydv1.ProtectDockerResponse, err error) {
 	if req.Mtu != 0 && (req.Mtu < MinMTU || req.Mtu > MaxMTU) {
 		return nil, nil, api.Errorf(api.Invalid, "mtu", "the MTU must be from %d to %d, not %d", MinMTU, MaxMTU, req.Mtu)
 	}

@@ -92,7 +92,8 @@ func judge(s *state, trials []trial) (v verdict) {
 			v.verified = append(v.verified, fmt.Sprintf("%s carries packets of %d bytes to %s and back", n.Title(), size, nodes(reached)))
 		}
 		if len(lost) > 0 {
-			v.failed = append(v.failed, fmt.Sprintf("%s loses packets of %d bytes to %s, and carries small ones", n.Title(), size, nodes(lost)))
+			v.failed = append(v.failed, fmt.Sprintf("%s loses packets of %d bytes to %s, and carries small ones",
+				n.Title(), size, nodes(lost)))
 		}
 		if len(silent) > 0 {
 			v.unverified = append(v.unverified, fmt.Sprintf("%s: no container on %s answers a ping", n.Title(), nodes(silent)))

@@ -48,7 +48,9 @@ func (c *Changes) removeNetworks(ctx context.Context, engine dockerapi.Client) m
 	for _, n := range c.Replace {
 		if users, err := engine.Users(ctx, &n); err != nil || len(users) > 0 {
 			failed[n.Name] = true
-			c.Problems[n.Name] = fmt.Sprintf("network %s now differs in its egress setting (--internal) from its Docker network, which overlayd replaces once no container refers to it: remove or disconnect %s (docker network disconnect %s NAME), stopped ones too",
+			c.Problems[n.Name] = fmt.Sprintf("network %s now differs in its egress setting (--internal) from its Docker network, "+
+				"which overlayd replaces once no container refers to it: "+
+				"remove or disconnect %s (docker network disconnect %s NAME), stopped ones too",
 				n.Name, cmp.Or(strings.Join(users[:min(len(users), 5)], ", "), "its containers"), n.Name)
 			continue
 		}

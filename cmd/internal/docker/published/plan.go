@@ -66,12 +66,16 @@ func Plan(s *Snapshot) *Changes {
 		}
 		// Docker reports no conflict; containers on its overlay networks just fail to start. Only managers know the port.
 		if n.Name == ingress && n.Scope == dockerapi.ScopeSwarm && s.Port != 0 && s.Role.Cluster.DataPathPort == s.Port {
-			c.Problems[ingress] = fmt.Sprintf("the Docker Swarm wants UDP port %d for its own overlay networks, and overlayd cannot share it without the feature tunnel-gro, so containers on these networks do not start: turn that feature on (`overlayctl status` says why it is off), set another underlay.port on all hosts, or create the Swarm again with `docker swarm init --data-path-port %d`", s.Port, s.Port+1)
+			c.Problems[ingress] = fmt.Sprintf("the Docker Swarm wants UDP port %d for its own overlay networks, "+
+				"and overlayd cannot share it without the feature tunnel-gro, so containers on these networks do not start: "+
+				"turn that feature on (`overlayctl status` says why it is off), set another underlay.port on all hosts, "+
+				"or create the Swarm again with `docker swarm init --data-path-port %d`", s.Port, s.Port+1)
 		}
 	}
 	for _, n := range s.Cluster {
 		if other, taken := kept[n.Name]; taken && other != s.Driver {
-			c.Problems[n.Name] = fmt.Sprintf("network %s: the Docker engine has another network of that name, with driver %s: rename one, or make one of another name: docker network create -d %s --ipam-driver %s --subnet %v NAME",
+			c.Problems[n.Name] = fmt.Sprintf("network %s: the Docker engine has another network of that name, with driver %s: "+
+				"rename one, or make one of another name: docker network create -d %s --ipam-driver %s --subnet %v NAME",
 				n.Name, other, s.Driver, s.Driver, n.Subnets[0])
 		}
 		for _, want := range s.wanted(n) {

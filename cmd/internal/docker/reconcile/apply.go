@@ -46,7 +46,8 @@ type applier struct {
 func (a *applier) fail(subject string, err error) {
 	if self, _ := a.Cluster.Self(); err != nil && a.check == servicesCheck {
 		if n := a.Cluster.Tables().Node(self); n.GetRole() == statev1.Role_ROLE_WORKER {
-			err = fmt.Errorf("this Swarm manager is only a worker of overlayd: run `overlayctl node promote %s` on a manager of overlayd", n.Name)
+			err = fmt.Errorf("this Swarm manager is only a worker of overlayd: run `overlayctl node promote %s` on a manager of overlayd",
+				n.Name)
 		}
 	}
 	a.failed.add(a.check, subject, err)
@@ -171,7 +172,8 @@ func (a *applier) applyEngine(ctx context.Context, s *snapshot, c *engineChanges
 	c.published.Apply(ctx, a.Engine, a.Agent.Health, a.Log)
 	a.fail("", ruleset.Reserve(c.reserve))
 	for _, n := range c.refuse {
-		a.failNetwork(n.Name, a.adopted.Note(n.ID, fmt.Errorf("the driver %s creates no networks: use the driver %s", n.Driver, dockerapi.StackDriver)))
+		a.failNetwork(n.Name, a.adopted.Note(n.ID, fmt.Errorf("the driver %s creates no networks: use the driver %s",
+			n.Driver, dockerapi.StackDriver)))
 	}
 	for _, n := range c.retire {
 		a.failNetwork(n.Name, a.retire(ctx, &n))
@@ -206,7 +208,8 @@ func (a *applier) evict(ctx context.Context, e *statev1.Endpoint) error {
 	}
 	err := a.Agent.IPAM.Delete(ctx, e.Id)
 	if err == nil && e.Service == nil {
-		a.Log.Info("removed the endpoint of a container that the Swarm no longer has", "endpoint", convert.Title(e), "peer", t.Node(e.Node).GetName(), "ips", e.Ips)
+		a.Log.Info("removed the endpoint of a container that the Swarm no longer has",
+			"endpoint", convert.Title(e), "peer", t.Node(e.Node).GetName(), "ips", e.Ips)
 	}
 	return err
 }
@@ -219,7 +222,13 @@ func (a *applier) createIngress(ctx context.Context, encrypted bool) error {
 	for second := byte(254); second >= 240; second-- {
 		subnet := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, second, 240}), 20)
 		if link.ShadowedRoute(subnet, "") == "" && driver.Conflict(t, []netip.Prefix{subnet}) == nil {
-			create := &statev1.CreateNetwork{Name: "swarm-ingress", Subnets: []string{subnet.String()}, WayOut: true, Ingress: true, Encrypted: encrypted}
+			create := &statev1.CreateNetwork{
+				Name:      "swarm-ingress",
+				Subnets:   []string{subnet.String()},
+				WayOut:    true,
+				Ingress:   true,
+				Encrypted: encrypted,
+			}
 			err = driver.Propose(ctx, a.Cluster, &statev1.Command{Kind: &statev1.Command_CreateNetwork{CreateNetwork: create}})
 			break
 		}
@@ -274,7 +283,11 @@ func (a *applier) forget(ctx context.Context, ids []string) error {
 // attach reports the task as unready until its ports are open.
 func (a *applier) attach(ctx context.Context, n *statev1.Network, x attachment) error {
 	if x.id == "" {
-		res, err := a.Service.AddEndpoint(ctx, &overlaydv1.AddEndpointRequest{Network: n.Id, Netns: x.netns, Interface: balancer.IngressInterface})
+		res, err := a.Service.AddEndpoint(ctx, &overlaydv1.AddEndpointRequest{
+			Network:   n.Id,
+			Netns:     x.netns,
+			Interface: balancer.IngressInterface,
+		})
 		if err != nil {
 			return err
 		}

@@ -30,7 +30,8 @@ const askTime = time.Second
 // sharesGateway reports whether an engine's docker_gwbridge lets containers reach each other.
 func sharesGateway(networks []dockerapi.Network) bool {
 	return slices.ContainsFunc(networks, func(n dockerapi.Network) bool {
-		return n.Name == dockerapi.GatewayBridge && !slices.Contains([]string{"false", "False", "FALSE", "f", "F", "0"}, n.Options[iccOption])
+		iccOff := slices.Contains([]string{"false", "False", "FALSE", "f", "F", "0"}, n.Options[iccOption])
+		return n.Name == dockerapi.GatewayBridge && !iccOff
 	})
 }
 
@@ -71,7 +72,9 @@ func describeAll(h *hostState, network func(id string) *statev1.Network, sharedG
 	return all
 }
 
-func describeContainer(h *hostState, x *inventory.Container, endpoints []localEndpoint, network func(id string) *statev1.Network) netpolicy.DockerContainer {
+func describeContainer(
+	h *hostState, x *inventory.Container, endpoints []localEndpoint, network func(id string) *statev1.Network,
+) netpolicy.DockerContainer {
 	c := netpolicy.DockerContainer{Sandbox: x.Sandbox, Identities: map[string]endpoint.Identity{}}
 	c.Name, c.Ports, c.Label = x.Name, slices.Clone(x.Ports), policyfile.Enforces(x.Labels)
 	if len(x.Networks) == 0 {

@@ -83,7 +83,8 @@ func identityOf(x *inventory.Container, at *inventory.Attachment, image map[stri
 	out := endpoint.Identity{Described: true, Names: append(slices.Clone(at.Aliases), strings.ToLower(x.Name))}
 	if x.Task != "" {
 		out.Names = append(out.Names, x.Service)
-		if short, is := strings.CutPrefix(x.Service, strings.ToLower(x.Labels[netpolicy.StackLabel])+"_"); is && !inherited(netpolicy.StackLabel) {
+		stackPrefix := strings.ToLower(x.Labels[netpolicy.StackLabel]) + "_"
+		if short, is := strings.CutPrefix(x.Service, stackPrefix); is && !inherited(netpolicy.StackLabel) {
 			out.Names = append(out.Names, short)
 		}
 	}

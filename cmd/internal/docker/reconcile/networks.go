@@ -21,7 +21,12 @@ func planEngineNetworks(s *snapshot, c *changes) {
 		switch {
 		case n.Ingress, n.Docker.GetSwarm() != "": // a Swarm brings its networks to the other nodes
 		case n.Docker == nil:
-			own.Cluster = append(own.Cluster, published.Network{ID: n.Id, Name: n.Name, Subnets: convert.Prefixes(n.Subnets), Internal: !n.WayOut})
+			own.Cluster = append(own.Cluster, published.Network{
+				ID:       n.Id,
+				Name:     n.Name,
+				Subnets:  convert.Prefixes(n.Subnets),
+				Internal: !n.WayOut,
+			})
 		default:
 			c.engine.reserve = append(c.engine.reserve, convert.IPv4Subnet(n))
 			needed, err := needsCopy(s, n)
@@ -52,9 +57,11 @@ func needsCopy(s *snapshot, n *statev1.Network) (bool, error) {
 	for _, o := range s.engine.networks {
 		switch {
 		case o.Name == dockerapi.GatewayBridge && n.WayOut && slices.ContainsFunc(o.Subnets(), convert.IPv4Subnet(n).Overlaps):
-			return false, fmt.Errorf("its subnet %v overlaps with %s on this host: create it again with another --subnet", convert.IPv4Subnet(n), o.Name)
+			return false, fmt.Errorf("its subnet %v overlaps with %s on this host: create it again with another --subnet",
+				convert.IPv4Subnet(n), o.Name)
 		case o.Name == n.Docker.Name && o.Driver != s.driver:
-			return false, fmt.Errorf("this engine has another network of that name, with the driver %s: remove that one (docker compose down, or docker network rm)", o.Driver)
+			return false, fmt.Errorf("this engine has another network of that name, with the driver %s: "+
+				"remove that one (docker compose down, or docker network rm)", o.Driver)
 		case o.Name == n.Docker.Name:
 			needed = false
 		}

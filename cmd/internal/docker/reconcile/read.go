@@ -79,7 +79,9 @@ func (r *Reconciler) readEngine(ctx context.Context, p *pass) error {
 	}
 	r.sharedGateway.Store(sharesGateway(there))
 	p.engine = &engineState{networks: there, plugin: r.Engine.HasPlugin(ctx, dockerapi.NetDriver), port: int(r.ExclusivePort())}
-	p.engine.egress = slices.ContainsFunc(r.Agent.Table.All(), func(x *endpoint.Record) bool { return x.Handover && r.Cluster.Tables().Network(x.Network).GetWayOut() })
+	p.engine.egress = slices.ContainsFunc(r.Agent.Table.All(), func(x *endpoint.Record) bool {
+		return x.Handover && r.Cluster.Tables().Network(x.Network).GetWayOut()
+	})
 	return nil
 }
 

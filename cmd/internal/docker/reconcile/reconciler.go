@@ -29,15 +29,26 @@ const (
 )
 
 var (
-	networksCheck = &health.Check{Level: slog.LevelWarn, Message: "cannot reconcile a network that Docker has created", Name: "docker_network", Loss: true}
-	servicesCheck = &health.Check{Level: slog.LevelWarn, Message: "cannot update the services of the Docker Swarm", Name: "swarm_services", Loss: true}
+	networksCheck = &health.Check{
+		Level:   slog.LevelWarn,
+		Message: "cannot reconcile a network that Docker has created",
+		Name:    "docker_network",
+		Loss:    true,
+	}
+	servicesCheck = &health.Check{
+		Level:   slog.LevelWarn,
+		Message: "cannot update the services of the Docker Swarm",
+		Name:    "swarm_services",
+		Loss:    true,
+	}
 	labelsCheck   = &health.Check{Level: slog.LevelWarn, Message: "a label of a Swarm service has no effect", Name: "swarm_labels"}
 	ingressCheck  = &health.Check{Level: slog.LevelWarn, Message: "cannot attach to the ingress network", Name: "swarm_ingress", Loss: true}
 	namesCheck    = &health.Check{Level: slog.LevelWarn, Message: "containers of other hosts do not find those of Docker by name"}
 	fixedCheck    = &health.Check{Level: slog.LevelWarn, Message: "a service keeps the fixed address of a stopped container"}
 	unusableCheck = &health.Check{
 		Level: slog.LevelWarn, Message: "other hosts cannot resolve some names of Docker containers", Name: "docker_names",
-		Remedy: "give a container at most 32 names on a network, of letters, digits, hyphens and underscores, with at most 63 between two dots",
+		Remedy: "give a container at most 32 names on a network, of letters, digits, hyphens and underscores, " +
+			"with at most 63 between two dots",
 	}
 )
 
@@ -105,7 +116,13 @@ func New(cfg Config) *Reconciler {
 	r.Inventory = inventory.New(cfg.Engine, r.wakeContainers)
 	r.Inventory.Labels.Expect = cfg.Agent.Policies.ExpectLabels
 	cfg.Agent.Policies.OnActivation(r.host.Notify)
-	r.adopted = driver.NewNetworks(driver.Config{Cluster: cfg.Cluster, Agent: cfg.Agent, ClampBridge: cfg.Clamp, Wake: r.wakeNetworks, Log: cfg.Log})
+	r.adopted = driver.NewNetworks(driver.Config{
+		Cluster:     cfg.Cluster,
+		Agent:       cfg.Agent,
+		ClampBridge: cfg.Clamp,
+		Wake:        r.wakeNetworks,
+		Log:         cfg.Log,
+	})
 	return r
 }
 

@@ -45,7 +45,11 @@ func Trim(p *corev1.Pod) *Pod {
 		sidecar := c.RestartPolicy != nil && *c.RestartPolicy == corev1.ContainerRestartPolicyAlways
 		for _, port := range c.Ports {
 			if port.Name != "" && (i < len(p.Spec.Containers) || sidecar) {
-				out.Ports = append(out.Ports, policy.NamedPort{Name: port.Name, Protocol: protocol(port.Protocol), Number: uint16(port.ContainerPort)})
+				out.Ports = append(out.Ports, policy.NamedPort{
+					Name:     port.Name,
+					Protocol: protocol(port.Protocol),
+					Number:   uint16(port.ContainerPort),
+				})
 			}
 		}
 	}

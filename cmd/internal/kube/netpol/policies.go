@@ -26,7 +26,10 @@ func Policy(n *networkingv1.NetworkPolicy, audit bool) policy.Policy {
 	if types := n.Spec.PolicyTypes; len(types) == 0 { // the default, which the API server fills in
 		p.Isolates = [2]bool{policy.Ingress: true, policy.Egress: len(n.Spec.Egress) > 0}
 	} else {
-		p.Isolates = [2]bool{policy.Ingress: slices.Contains(types, networkingv1.PolicyTypeIngress), policy.Egress: slices.Contains(types, networkingv1.PolicyTypeEgress)}
+		p.Isolates = [2]bool{
+			policy.Ingress: slices.Contains(types, networkingv1.PolicyTypeIngress),
+			policy.Egress:  slices.Contains(types, networkingv1.PolicyTypeEgress),
+		}
 	}
 	add := func(d policy.Direction, peers []networkingv1.NetworkPolicyPeer, ports []networkingv1.NetworkPolicyPort) {
 		r := policy.Rule{Peers: convertAll(peers, peer), Ports: convertAll(ports, port)}
@@ -63,7 +66,10 @@ func selector(s *metav1.LabelSelector) (out policy.Selector, ok bool) {
 		out.Labels = append(out.Labels, policy.Requirement{Key: key, Values: []string{s.MatchLabels[key]}})
 	}
 	for _, e := range s.MatchExpressions {
-		r := policy.Requirement{Key: e.Key, Not: e.Operator == metav1.LabelSelectorOpNotIn || e.Operator == metav1.LabelSelectorOpDoesNotExist}
+		r := policy.Requirement{
+			Key: e.Key,
+			Not: e.Operator == metav1.LabelSelectorOpNotIn || e.Operator == metav1.LabelSelectorOpDoesNotExist,
+		}
 		switch e.Operator {
 		case metav1.LabelSelectorOpIn, metav1.LabelSelectorOpNotIn:
 			r.Values = e.Values
@@ -106,7 +112,16 @@ func block(text *string) (netip.Prefix, bool) {
 
 // protocol returns 0 for an unknown one.
 func protocol(name corev1.Protocol) policy.Protocol {
-	return map[corev1.Protocol]policy.Protocol{"": policy.TCP, corev1.ProtocolTCP: policy.TCP, corev1.ProtocolUDP: policy.UDP, corev1.ProtocolSCTP: policy.SCTP}[name]
+	switch name {
+	case "", corev1.ProtocolTCP:
+		return policy.TCP
+	case corev1.ProtocolUDP:
+		return policy.UDP
+	case corev1.ProtocolSCTP:
+		return policy.SCTP
+	default:
+		return 0
+	}
 }
 
 func port(p *networkingv1.NetworkPolicyPort) (policy.Port, bool) {

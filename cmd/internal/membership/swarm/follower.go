@@ -37,7 +37,11 @@ const (
 )
 
 var followCheck = &health.Check{
-	Name: "swarm_nodes", Level: slog.LevelWarn, Once: true, Message: "cannot follow the nodes of the Docker Swarm", Resolved: "following the nodes of the Docker Swarm again",
+	Name:     "swarm_nodes",
+	Level:    slog.LevelWarn,
+	Once:     true,
+	Message:  "cannot follow the nodes of the Docker Swarm",
+	Resolved: "following the nodes of the Docker Swarm again",
 }
 
 // Config holds a Follower's dependencies.
@@ -245,7 +249,8 @@ func (f *Follower) handOver(ctx context.Context, saved *record, info dockerapi.S
 	}
 	f.reconciler.Source = handover{successors(saved.Matches, managers)}
 	_, err := f.reconciler.Reconcile(ctx, raft)
-	return cmp.Or(err, errors.New("no manager of overlayd runs on a working manager of the Swarm: set up overlayd on one, and promote it with `overlayctl node promote`"))
+	return cmp.Or(err, errors.New("no manager of overlayd runs on a working manager of the Swarm: "+
+		"set up overlayd on one, and promote it with `overlayctl node promote`"))
 }
 
 // anotherActs reports whether a manager with priority can list the Swarm. The leader has the highest priority, and the others follow

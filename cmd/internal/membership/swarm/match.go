@@ -121,12 +121,14 @@ func (s snapshot) obstacles() (problems []string) {
 		n := s.nodes[s.matches[m.ID].Node]
 		delete(unmatched, n.id)
 		if s.unproven(m) && n.ready && !m.Manager && m.Down == 0 {
-			problems = append(problems, fmt.Sprintf("%s has not confirmed that it is a Swarm manager: upgrade overlayd there to 0.4.0 or later, or run `overlayctl node promote %[1]s`", m.Name))
+			problems = append(problems, fmt.Sprintf("%s has not confirmed that it is a Swarm manager: "+
+				"upgrade overlayd there to 0.4.0 or later, or run `overlayctl node promote %[1]s`", m.Name))
 		}
 	}
 	for _, n := range unmatched {
 		if n.ready && n.plugin {
-			problems = append(problems, fmt.Sprintf("the Swarm node %q has overlayd's plugin but is not in the cluster, so its tasks fail: start overlayd there, and run the command that `overlayctl docker setup` prints", n.hostname))
+			problems = append(problems, fmt.Sprintf("the Swarm node %q has overlayd's plugin but is not in the cluster, "+
+				"so its tasks fail: start overlayd there, and run the command that `overlayctl docker setup` prints", n.hostname))
 		}
 	}
 	slices.Sort(problems)

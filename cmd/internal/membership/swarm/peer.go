@@ -61,10 +61,12 @@ func (p peerService) Renumber(ctx context.Context, req *peerv1.RenumberRequest) 
 func renumbered(c controlplane.Choice, offered netip.Addr, has func(netip.Addr) bool) ([]netip.Addr, error) {
 	kept := slices.DeleteFunc(slices.Clone(c.Stated), func(a netip.Addr) bool { return !has(a) })
 	switch {
-	case c.Derived || slices.ContainsFunc(kept, func(a netip.Addr) bool { return a.Is4() == offered.Is4() }): // package advertise covers both
+	case c.Derived || slices.ContainsFunc(kept, func(a netip.Addr) bool { return a.Is4() == offered.Is4() }):
+		// Package advertise covers both cases.
 		return nil, nil
 	case !has(offered):
-		return nil, fmt.Errorf("the Swarm sees it at %v, which is not on its allowed underlay: repair that, or run `overlayctl node update --advertise` there", offered)
+		return nil, fmt.Errorf("the Swarm sees it at %v, which is not on its allowed underlay: "+
+			"repair that, or run `overlayctl node update --advertise` there", offered)
 	}
 	return append([]netip.Addr{offered}, kept...), nil
 }

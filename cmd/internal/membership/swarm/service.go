@@ -24,7 +24,8 @@ type Service struct {
 // engine returns the ID of the cluster, and the engine's place in its Swarm.
 func (s Service) engine(ctx context.Context) (cluster string, info dockerapi.Swarm, err error) {
 	if s.Follower == nil {
-		return "", info, api.Errorf(api.Refused, "", "overlayd on this host uses no Docker engine: set docker.plugin and docker.engine in its configuration")
+		return "", info, api.Errorf(api.Refused, "", "overlayd on this host uses no Docker engine: "+
+			"set docker.plugin and docker.engine in its configuration")
 	}
 	_, cluster = s.Follower.cfg.Cluster.Self()
 	if cluster == "" {
@@ -62,7 +63,8 @@ func (s Service) FollowSwarm(ctx context.Context, req *overlaydv1.FollowSwarmReq
 		return nil, api.Errorf(api.Unavailable, "", "the Swarm has no leader: run this again when `docker node ls` works")
 	}
 	if local := s.Follower.cfg.Cluster.LocalView(); local.GetRaft() == nil {
-		return nil, api.Errorf(api.Refused, "", "this host is a worker of overlayd: run this on a manager, or run `overlayctl node promote %s` there first", local.GetNode())
+		return nil, api.Errorf(api.Refused, "", "this host is a worker of overlayd: "+
+			"run this on a manager, or run `overlayctl node promote %s` there first", local.GetNode())
 	}
 	attempts := 0
 	loop.Until(ctx, 200*time.Millisecond, func() bool {
@@ -77,7 +79,9 @@ func (s Service) FollowSwarm(ctx context.Context, req *overlaydv1.FollowSwarmReq
 	return res, nil
 }
 
-func (s Service) set(ctx context.Context, cluster string, info dockerapi.Swarm, req *overlaydv1.FollowSwarmRequest) (*overlaydv1.FollowSwarmResponse, error) {
+func (s Service) set(
+	ctx context.Context, cluster string, info dockerapi.Swarm, req *overlaydv1.FollowSwarmRequest,
+) (*overlaydv1.FollowSwarmResponse, error) {
 	f, res := s.Follower, &overlaydv1.FollowSwarmResponse{Swarm: info.Cluster.ID}
 	r := &record{Cluster: cluster, Swarm: res.Swarm, Matches: map[string]match{}}
 	if res.Swarm != "" {

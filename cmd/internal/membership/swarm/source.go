@@ -99,7 +99,13 @@ func readNodes(ctx context.Context, engine dockerapi.Client, self string) (map[s
 	}
 	nodes := make(map[string]node, len(all))
 	for _, x := range all {
-		n := node{id: x.ID, hostname: x.Description.Hostname, manager: x.Spec.Role == "manager", ready: x.Status.State == "ready", plugin: x.HasPlugin(dockerapi.StackDriver)}
+		n := node{
+			id:       x.ID,
+			hostname: x.Description.Hostname,
+			manager:  x.Spec.Role == "manager",
+			ready:    x.Status.State == "ready",
+			plugin:   x.HasPlugin(dockerapi.StackDriver),
+		}
 		if at, err := netip.ParseAddrPort(x.ManagerStatus.Addr); err == nil { // the leader's Status.Addr may be 0.0.0.0
 			n.address = at.Addr()
 		} else if a, _ := netip.ParseAddr(x.Status.Addr); a.IsGlobalUnicast() {

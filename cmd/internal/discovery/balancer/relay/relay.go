@@ -132,7 +132,11 @@ func (r *Relay) connect(client *net.TCPConn) {
 	defer r.closeWith(server)()
 	pass := func(to, from *net.TCPConn) {
 		// The wrappers prevent splice(2), whose pipes take four more descriptors.
-		if _, err := io.CopyBuffer(struct{ io.Writer }{to}, struct{ io.Reader }{from}, make([]byte, 16<<10)); err != nil || to.CloseWrite() != nil {
+		_, err := io.CopyBuffer(struct{ io.Writer }{to}, struct{ io.Reader }{from}, make([]byte, 16<<10))
+		if err == nil {
+			err = to.CloseWrite()
+		}
+		if err != nil {
 			reset(to)
 			reset(from)
 		}
