@@ -42,12 +42,12 @@ type podNetwork struct {
 
 	host     cniconf.Routed
 	runtime  nodeRuntime
-	prepared bool // the subnets are closed
+	prepared bool // closeSubnets has succeeded, and shapes is set
 	shapes   bool // the kernel has what the plugin bandwidth needs
 	forward  podForwarding
 
-	writing    sync.Mutex          // the conflist
-	configured bool                // by this process, which has thus installed its plugins
+	writing    sync.Mutex          // held while the conflist is written
+	configured bool                // this process has written the conflist, so its plugins are installed
 	gate       *cniconf.PolicyGate // nil = not known yet
 }
 

@@ -32,11 +32,11 @@ type turn struct {
 	phase *handover.PhaseFile
 	agent *agent
 
-	hasPort  atomic.Bool // of the probe, so no older agent runs
-	answer   atomic.Bool // to the probe
+	hasPort  atomic.Bool // this agent holds the probe's port, so no older agent runs
+	answer   atomic.Bool // the answer to the probe
 	stoodBy  time.Time   // when another pod last had the node
 	mayEnd   bool        // the result of mayEndFormer
-	lastLook time.Time   // its time
+	lastLook time.Time   // when mayEnd was computed
 }
 
 // isActive reports whether an agent should run. Without a daemon the oldest agent does, so that it reports the failure.

@@ -29,7 +29,7 @@ type task struct {
 	ns     *link.Namespace
 	nft    *nft.Table
 	flows  *relay.Limit
-	relays map[balance.Port]*relay.Relay // without Published
+	relays map[balance.Port]*relay.Relay // by protocol and target port; Published is zero
 	clean  bool                          // the namespace has no routes for replies
 }
 

@@ -45,7 +45,7 @@ type Servers struct {
 	mu        sync.Mutex
 	forwarder *names.Forwarder // nil before Enable
 	files     *names.Files
-	stopped   bool                     // by Close
+	stopped   bool                     // Close was called
 	servers   map[string]*names.Server // by the ID of the network
 }
 

@@ -55,7 +55,7 @@ type Forwarder struct {
 	stamp  os.FileInfo // the file when last read; nil if reading failed
 	conf   resolvConf
 	failed map[netip.Addr]time.Time // by resolver, until it answers
-	busy   map[netip.Addr]int       // by container
+	busy   map[netip.Addr]int       // queries in flight, by the address of the container
 	all    int
 	good   time.Time // of the last answer
 }

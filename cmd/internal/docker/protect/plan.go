@@ -21,7 +21,7 @@ const minIPv6 = 1280
 type state struct {
 	*facts.Snapshot
 	clamps  map[uint64]int // the size to which each overlay namespace clamps; 0 = none
-	bridges int            // the same for the host's bridges
+	bridges int            // the size to which the host's bridges clamp; 0 = none
 }
 
 // overlays returns the namespaces of Docker's overlay networks, which include the ingress network.

@@ -34,7 +34,7 @@ type snapshot struct {
 // hostState has the containers and the endpoints of this host.
 type hostState struct {
 	running   []inventory.Container
-	listed    bool // running is complete
+	listed    bool // running has all of the engine's running containers
 	endpoints []localEndpoint
 	detached  []*statev1.Endpoint // the cluster has them on this node, but the host has no record
 	// policed has the IDs of the networks with policies, and images the labels of the images that matter there.
@@ -57,7 +57,7 @@ func (r localEndpoint) ofDocker() bool { return r.Handover || r.Identity.Lost ||
 type meshState struct {
 	*hostState
 	network  *statev1.Network
-	services map[string]bool     // names of those that publish ports
+	services map[string]bool     // names of the services that publish ports
 	own      []*statev1.Endpoint // of this node
 	ipv4Only bool                // the kernel has no IPv6
 }
@@ -79,7 +79,7 @@ type swarmState struct {
 	networks []dockerapi.Network       // nil = not listed
 	services []dockerapi.Service       // nil = not listed
 	tasks    map[string]dockerapi.Task // by ID
-	allTasks bool                      // otherwise a missing task means nothing
+	allTasks bool                      // tasks is the full list; a partial one says nothing about a missing task
 	history  history
 	doubts   doubts // of the previous full list
 	now      time.Time
@@ -89,13 +89,13 @@ type swarmState struct {
 type changes struct {
 	engine *engineChanges
 
-	evict          []*statev1.Endpoint // also records of services; first, because others may get their addresses or ports
+	evict          []*statev1.Endpoint // endpoints and service records to delete; first, to free their addresses and ports
 	removeNetworks []*statev1.Network
 	adopt          []adoption
 	createIngress  bool
-	encryptIngress bool // as Docker's is
+	encryptIngress bool // Docker's own ingress network is encrypted, so the new one must be
 	services       []*statev1.SetService
-	newer          []*statev1.SetService // with options that raise the cluster version; last, because that asks all nodes
+	newer          []*statev1.SetService // records that raise the cluster version; last, because that asks all nodes
 	labelled       []string              // names of the services with a policy label, while a node may not know that label
 
 	identities map[string]endpoint.Identity // by the ID of the endpoint; before reports, which open a new container
@@ -113,7 +113,7 @@ type changes struct {
 	doubts  doubts // for the next snapshot
 	recheck bool   // a change waits for another full list
 
-	conflicts failures // what no change can fix
+	conflicts failures // problems that need an operator
 }
 
 // engineChanges need no leader, except that retiring may adopt.
@@ -122,7 +122,7 @@ type engineChanges struct {
 	reserve   []netip.Prefix // all subnets that Docker's IPAM must skip
 	copy      []*statev1.Network
 	retire    []dockerapi.Network // copies of networks that have left the cluster
-	refuse    []dockerapi.Network // with a driver that creates no networks
+	refuse    []dockerapi.Network // networks that name dockerapi.NetDriver, which cannot create them
 }
 
 // adoption adds a Docker network to the cluster.
