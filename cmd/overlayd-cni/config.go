@@ -128,7 +128,8 @@ func published(address string, port, to uint16, protocol string) (string, error)
 	if ip, err := netip.ParseAddr(address); err == nil {
 		text = netip.AddrPortFrom(ip.Unmap(), port).String() + ":" + fmt.Sprint(to)
 	} else if address != "" {
-		return "", types.NewError(types.ErrInvalidNetworkConfig, fmt.Sprintf("%q, for port %d, is not an IP address of this host", address, port),
+		return "", types.NewError(types.ErrInvalidNetworkConfig,
+			fmt.Sprintf("%q, for port %d, is not an IP address of this host", address, port),
 			"write it as 192.0.2.1, or leave it out")
 	}
 	switch strings.ToLower(protocol) {

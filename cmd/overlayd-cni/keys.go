@@ -82,7 +82,13 @@ func decode(raw []byte, into *config) error {
 	}
 	details := err.Error()
 	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && e.Field != "" {
-		kinds := map[string]string{"array": "a list", "bool": "true or false", "object": "an object", "number": "a number", "string": "a string"}
+		kinds := map[string]string{
+			"array":  "a list",
+			"bool":   "true or false",
+			"object": "an object",
+			"number": "a number",
+			"string": "a string",
+		}
 		got := kinds[e.Value]
 		got = cmp.Or(got, "the "+e.Value) // such as "number 70000"
 		details = fmt.Sprintf("key %q has %s where it takes %s", strings.TrimPrefix(e.Field, "PluginConf."), got, expected(e.Type))

@@ -133,7 +133,7 @@ func (n *node) daemonFacts(ctx context.Context, test bool) *facts.Daemon {
 	d.SetVTEP(n.tun.Status(), n.tun.Networks(), n.tun.Drops(), n.tun.Samples(0))
 	var outside func([]netip.Addr) (string, string)
 	if n.uplinks != nil {
-		outside = func(peer []netip.Addr) (problem, remedy string) { return n.uplinks.Outside(d.Addresses, peer) }
+		outside = func(peer []netip.Addr) (problem, fix string) { return n.uplinks.Outside(d.Addresses, peer) }
 		if n.member == nil {
 			d.Problems = n.uplinks.Findings()
 		}

@@ -31,7 +31,7 @@ const (
 
 // Run runs the agent until ctx is done. It leaves the node's network in place when it returns.
 func Run(ctx context.Context, log *slog.Logger) error {
-	klog.SetSlogLogger(slog.New(slog.DiscardHandler)) // the agent reports failed requests, with the remedy
+	klog.SetSlogLogger(slog.New(slog.DiscardHandler)) // the agent reports failed requests, with the fix
 	namespace, node := os.Getenv("POD_NAMESPACE"), os.Getenv("NODE_NAME")
 	config, err := rest.InClusterConfig()
 	if err == nil && (namespace == "" || node == "") {

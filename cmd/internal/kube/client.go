@@ -138,7 +138,7 @@ func trim(object any) (any, error) {
 	return object, nil
 }
 
-// apiProblem adds the remedy to the error of a request, if that needs an operator.
+// apiProblem adds the fix to the error of a request, if that needs an operator.
 func apiProblem(err error) error {
 	_, answered := errors.AsType[*apierrors.StatusError](err)
 	switch {
@@ -153,7 +153,7 @@ func apiProblem(err error) error {
 		return &problem{
 			reason: "APIServerUnreachable",
 			text:   fmt.Sprintf("the API server does not answer (%v); running pods keep their network, but no node joins or leaves", err),
-			remedy: "check the API server, and kube-proxy on this node",
+			fix:    "check the API server, and kube-proxy on this node",
 		}
 	}
 	return err

@@ -83,8 +83,9 @@ func otherNetwork(dir string, installed bool) error {
 		case name < own, !installed && !runtimeDefault.MatchString(name):
 			return &problem{
 				reason: "OtherCNI",
-				text:   fmt.Sprintf("another pod network is configured in %s, so pods of this node do not use overlayd", filepath.Join(dir, name)),
-				remedy: "uninstall that network, delete the file, and drain and reboot the node",
+				text: fmt.Sprintf("another pod network is configured in %s, so pods of this node do not use overlayd",
+					filepath.Join(dir, name)),
+				fix: "uninstall that network, delete the file, and drain and reboot the node",
 			}
 		}
 	}

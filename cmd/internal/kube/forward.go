@@ -38,7 +38,7 @@ func (f *podForwarding) reconcile(ctx context.Context, subnets []netip.Prefix, l
 		f.err = &problem{
 			reason: "ForwardDrops",
 			text:   "the policy of the chain FORWARD may drop the packets of pods, and the agent cannot add a rule: " + err.Error(),
-			remedy: fmt.Sprintf("install iptables on the node, or accept packets from and to %v there", subnets),
+			fix:    fmt.Sprintf("install iptables on the node, or accept packets from and to %v there", subnets),
 		}
 	}
 	return f.err

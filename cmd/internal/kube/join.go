@@ -57,7 +57,7 @@ func (j *joiner) reconcile(ctx context.Context, self *corev1.Node) error {
 		return &problem{
 			reason: "NoNodeAddress",
 			text:   "the Node has no InternalIP, at which other nodes could reach it",
-			remedy: "start the kubelet with --node-ip, or check the cloud controller manager",
+			fix:    "start the kubelet with --node-ip, or check the cloud controller manager",
 		}
 	}
 	r, err := j.kube.cachedRecord()
@@ -159,7 +159,7 @@ func daemonProblem(action string, err error) error {
 		return &problem{
 			reason: "DaemonDown",
 			text:   "the daemon does not run on this node",
-			remedy: "see the log of the container daemon in this node's overlayd pod",
+			fix:    "see the log of the container daemon in this node's overlayd pod",
 		}
 	} else if err != nil {
 		return fmt.Errorf("cannot %s: %s", action, api.Message(err))
@@ -190,7 +190,7 @@ func (j *joiner) follow(ctx context.Context, self *corev1.Node, r *record) error
 		return &problem{
 			reason: "MajorityLost",
 			text:   "most managers are gone, and the cluster is not rebuilt because it has hosts or networks outside Kubernetes",
-			remedy: "run `overlayctl cluster recover` on a manager that is left, or restore a backup",
+			fix:    "run `overlayctl cluster recover` on a manager that is left, or restore a backup",
 		}
 	case lost:
 		j.log.Warn("most managers are gone for good; rebuilding the cluster", "cluster", r.Cluster)
@@ -307,7 +307,7 @@ func (j *joiner) mayLeave(ctx context.Context) error {
 		return &problem{
 			reason: "OtherCluster",
 			text:   "overlayd on this node is in another cluster, which has the network " + res.Networks[i].Name,
-			remedy: "run `overlayctl leave` on this node",
+			fix:    "run `overlayctl leave` on this node",
 		}
 	}
 	return nil

@@ -145,11 +145,11 @@ func (l *leader) applySettings(ctx context.Context, old, r *record, nodes []*cor
 	if want == r.settings {
 		return nil
 	}
-	refuse := func(why, remedy string) error {
+	refuse := func(why, fix string) error {
 		return &problem{
 			reason: "SettingsNotApplied",
 			text:   fmt.Sprintf("the pod network keeps the settings %s, because %s", asJSON(r.settings), why),
-			remedy: remedy,
+			fix:    fix,
 		}
 	}
 	if r.Shared {

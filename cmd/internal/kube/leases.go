@@ -96,7 +96,7 @@ func restartStrays(dir string, subnets, blocks []netip.Prefix, log *slog.Logger)
 	return &problem{
 		reason: strayPods,
 		text:   fmt.Sprintf("pods have addresses of a former podCIDR, such as %v, so other nodes do not reach them", example),
-		remedy: "delete these pods if the kubelet does not restart them",
+		fix:    "delete these pods if the kubelet does not restart them",
 	}
 }
 

@@ -66,7 +66,7 @@ func (p *podNetwork) reconcile(ctx context.Context, self *corev1.Node) error {
 			reason: outsideSubnet,
 			text: fmt.Sprintf("the podCIDR %v is not a block of at least 16 addresses in the pod network %s",
 				blocks[i], strings.Join(p.host.Network.Subnets, ",")),
-			remedy: "set OVERLAYD_SUBNETS in the DaemonSet to the --cluster-cidr of kube-controller-manager",
+			fix: "set OVERLAYD_SUBNETS in the DaemonSet to the --cluster-cidr of kube-controller-manager",
 		}
 	}
 	p.runtime.refresh(ctx, p.log)
@@ -155,7 +155,7 @@ func (p *podNetwork) take(ctx context.Context, node membership.Node) error {
 		return &problem{
 			reason: "PodCIDRInUse",
 			text:   fmt.Sprintf("the podCIDRs %v overlap with addresses in use (%s)", blocks, what),
-			remedy: "delete the Node that has them, or see `overlayctl endpoint ls pods`",
+			fix:    "delete the Node that has them, or see `overlayctl endpoint ls pods`",
 		}
 	} else if err == nil {
 		p.log.Info("routing for the podCIDRs", "blocks", blocks)

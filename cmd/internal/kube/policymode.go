@@ -95,16 +95,16 @@ func (p *policyCheck) reconcile(context.Context) error {
 		return nil
 	}
 	text := "nothing enforces them"
-	remedy := "run `kubectl -n " + p.kube.namespace + " set env daemonset/overlayd -c agent " + policyVariable + "=enforce`"
+	fix := "run `kubectl -n " + p.kube.namespace + " set env daemonset/overlayd -c agent " + policyVariable + "=enforce`"
 	var unaudited error
 	if p.mode == policyAudit && otherCNIOwns(confDir, p.kube.self()) {
-		remedy = "move the node to overlayd, which then audits them"
+		fix = "move the node to overlayd, which then audits them"
 	} else if p.mode == policyAudit {
 		unaudited = tooOld(p.kube.cachedNodes())
-		text, remedy = "overlayd only audits them", "see what they would deny with `overlayctl policy denials --cluster`, and then "+remedy
+		text, fix = "overlayd only audits them", "see what they would deny with `overlayctl policy denials --cluster`, and then "+fix
 	}
 	message := "NetworkPolicies exist, but " + text + " on this node, so its pods accept all connections"
-	return errors.Join(&problem{"PolicyNotEnforced", message, remedy}, unaudited)
+	return errors.Join(&problem{"PolicyNotEnforced", message, fix}, unaudited)
 }
 
 // tooOld names the nodes whose agents know no policy.
@@ -123,6 +123,6 @@ func tooOld(nodes []*corev1.Node) error {
 		reason: "PolicyNodeTooOld",
 		text: fmt.Sprintf("NetworkPolicies are neither enforced nor audited on these nodes, whose overlayd is older than 0.4.0: %.300s",
 			strings.Join(names, ", ")),
-		remedy: "finish the rollout of the DaemonSet",
+		fix: "finish the rollout of the DaemonSet",
 	}
 }

@@ -35,11 +35,11 @@ const (
 
 // problem is a failure that needs an operator.
 type problem struct {
-	reason       string // of the Event
-	text, remedy string
+	reason    string // of the Event
+	text, fix string
 }
 
-func (p *problem) Error() string { return strings.TrimSuffix(p.text+": "+p.remedy, ": ") }
+func (p *problem) Error() string { return strings.TrimSuffix(p.text+": "+p.fix, ": ") }
 
 // report is a problem of one Node.
 type report struct {
@@ -119,7 +119,7 @@ func (p *problems) due() (out []report) {
 // post logs new problems, and sends the Events that are waiting. Those about an outage of the API server arrive after it.
 func (p *problems) post(ctx context.Context, c *client) error {
 	for _, r := range p.due() {
-		p.log.Warn(r.text, "reason", r.reason, "node", r.node, "remedy", r.remedy)
+		p.log.Warn(r.text, "reason", r.reason, "node", r.node, "remedy", r.fix)
 		p.queue = append(p.queue[max(0, len(p.queue)-maxQueued):], r)
 	}
 	for ; len(p.queue) > 0; p.queue = p.queue[1:] {
@@ -154,7 +154,7 @@ func (p *problems) ListProblems(context.Context, *overlaydv1.ListProblemsRequest
 		for _, r := range p.bySource[source] {
 			if source != findingsSource && time.Since(r.since) >= grace && !seen[r.problem] {
 				seen[r.problem] = true
-				f := cause.ClusterKubernetes.With(cause.Args{"reason": r.reason, "error": r.text, "remedy": r.remedy}).Finding()
+				f := cause.ClusterKubernetes.With(cause.Args{"reason": r.reason, "error": r.text, "remedy": r.fix}).Finding()
 				f.Weight = r.weight
 				f.Check = ownCheck + strings.ToLower(wordStart.ReplaceAllString(r.reason, "${1}${3}_${2}${4}"))
 				res.Findings = append(res.Findings, f)

@@ -39,7 +39,7 @@ func (c *client) decode(secret *corev1.Secret) (*record, error) {
 		return nil, &problem{
 			reason: "MissingSecret",
 			text:   fmt.Sprintf("the Secret %s/%s is missing, so no node can join", c.namespace, secretName),
-			remedy: "apply the manifest again",
+			fix:    "apply the manifest again",
 		}
 	}
 	r := &record{secret: secret}
@@ -47,7 +47,7 @@ func (c *client) decode(secret *corev1.Secret) (*record, error) {
 		return nil, &problem{
 			reason: "DamagedSecret",
 			text:   fmt.Sprintf("the Secret %s/%s cannot be read, so no node can join", c.namespace, secretName),
-			remedy: "delete it, and apply the manifest again",
+			fix:    "delete it, and apply the manifest again",
 		}
 	}
 	return r, nil

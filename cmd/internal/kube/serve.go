@@ -39,7 +39,7 @@ func probeHandler(ready func() bool) http.Handler {
 var errOtherAgent = &problem{
 	reason: "OtherAgent",
 	text:   "another program has removed the agent's socket, as a pod of release 0.4.0 or older does beside this one",
-	remedy: "to go back to such a release, apply its manifest, which ends each pod before it starts the next",
+	fix:    "to go back to such a release, apply its manifest, which ends each pod before it starts the next",
 }
 
 // serveDaemon answers the daemon and the CNI plugin. New pods need the socket, so it is created again when it is removed.

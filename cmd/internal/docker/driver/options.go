@@ -157,17 +157,17 @@ func nameFor(o *statev1.DockerNetwork, taken func(string) bool) string {
 
 // Conflict says why the cluster cannot have these subnets.
 func Conflict(t *state.Replica, subnets []netip.Prefix) error {
-	const remedy = "choose another one with --subnet (in a Compose or stack file: ipam.config)"
+	const fix = "choose another one with --subnet (in a Compose or stack file: ipam.config)"
 	for _, s := range subnets {
 		for _, n := range t.Networks() {
 			if slices.ContainsFunc(convert.Prefixes(n.Subnets), s.Overlaps) {
 				return fmt.Errorf("the subnet %v overlaps with network %s of the cluster: use that network, or %s",
-					s, cmp.Or(n.Docker.GetName(), n.Name), remedy)
+					s, cmp.Or(n.Docker.GetName(), n.Name), fix)
 			}
 		}
 		for _, n := range t.Nodes() {
 			if slices.ContainsFunc(state.Addresses(n), s.Contains) {
-				return fmt.Errorf("the subnet %v contains the address of host %s: %s", s, n.Name, remedy)
+				return fmt.Errorf("the subnet %v contains the address of host %s: %s", s, n.Name, fix)
 			}
 		}
 	}
