@@ -23,25 +23,25 @@ func reportAbsent(ctx context.Context, cp ipam.Cluster, table *endpoint.Table, l
 	})
 	loop.Until(ctx, time.Second, func() bool {
 		pending = slices.DeleteFunc(pending, func(r *endpoint.Record) bool {
-			current := table.Get(r.ID)
-			if current == nil {
-				return true
-			}
-			return reportPresence(ctx, cp, current, log)
+			return reportPresence(ctx, cp, table, r, log)
 		})
 		return len(pending) == 0
 	})
 }
 
 // reportPresence marks one replica as unready while its container is absent, and as ready afterwards. done means that the container
-// is back and needs no further report.
-func reportPresence(ctx context.Context, cp ipam.Cluster, r *endpoint.Record, log *slog.Logger) (done bool) {
+// is back or removed, and needs no further report.
+func reportPresence(ctx context.Context, cp ipam.Cluster, table *endpoint.Table, r *endpoint.Record, log *slog.Logger) (done bool) {
+	current := table.Get(r.ID)
+	if current == nil {
+		return true
+	}
 	e, n := cp.Tables().Endpoint(r.ID), cp.Tables().Network(r.Network)
 	if e == nil {
 		return false // the cluster's state from disk may be too old to have it
 	}
 	c := cmp.Or(e.Container, new(statev1.Container))
-	absent := r.Link == endpoint.Absent || r.Vacated()
+	absent := current.Link == endpoint.Absent || current.Vacated()
 	balanced := len(state.ServicesOf(e)) > 0 && (n.GetServiceAddresses() || n.GetIngress())
 	switch {
 	case c.Unready == absent: // the cluster is up to date
