@@ -126,7 +126,7 @@ func New(cfg Config) *Reconciler {
 	return r
 }
 
-// Driver returns the docker.Cluster for the plugin.
+// Driver returns the plugin.Cluster for the plugin.
 func (r *Reconciler) Driver() driver.Driver { return driver.New(r.Service, r.adopted, r.reconnect) }
 
 // InSwarm reports whether the engine was in a Swarm when it last answered.
