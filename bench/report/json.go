@@ -84,5 +84,5 @@ func (r *Report) check() error {
 			return fmt.Errorf("floors[%d]: there is no %s of %s", i, f.Metric, f.Workload)
 		}
 	}
-	return nil
+	return r.checkGroups()
 }

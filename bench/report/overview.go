@@ -18,6 +18,7 @@ type Overview struct {
 	Hosts       []string     `json:"hosts"`   // a line for each machine
 	Subject     string       `json:"subject"` // the contender that the summary compares with its baseline; on a further wire, its name ends in "-" and the wire's
 	Bottlenecks []Bottleneck `json:"bottlenecks,omitempty"`
+	Groups      []Group      `json:"groups,omitempty"`
 	// The theoretical goodput of a payload is LinkRate * payload / (payload + Headers + Overhead).
 	LinkRate float64 `json:"link_gbps"`      // the highest rate of Ethernet frames in any TCP workload
 	Headers  int     `json:"header_bytes"`   // Ethernet, IP and UDP
@@ -37,19 +38,24 @@ const sizeMetric, goodputMetric = "size", "goodput"
 // loadedWorkload measures latency under load.
 const loadedWorkload = "rtt-tcp-busy"
 
-// byWire groups the contenders by their wire. There is at least one group.
-func (r *Report) byWire() [][]Contender {
-	groups := [][]Contender{nil}
-	for i, c := range r.Contenders {
-		if i > 0 && c.Wire != r.Contenders[i-1].Wire {
-			groups = append(groups, nil)
-		}
-		groups[len(groups)-1] = append(groups[len(groups)-1], c)
-	}
-	return groups
+// ungrouped returns the contenders that the summaries of the wires show.
+func (r *Report) ungrouped() []Contender {
+	return slices.DeleteFunc(slices.Clone(r.Contenders), func(c Contender) bool { return c.Group != "" })
 }
 
-// section is the summary of one wire.
+// byWire returns a list of the ungrouped contenders for each wire. There is at least one list.
+func (r *Report) byWire() [][]Contender {
+	wires, contenders := [][]Contender{nil}, r.ungrouped()
+	for i, c := range contenders {
+		if i > 0 && c.Wire != contenders[i-1].Wire {
+			wires = append(wires, nil)
+		}
+		wires[len(wires)-1] = append(wires[len(wires)-1], c)
+	}
+	return wires
+}
+
+// section is the summary of one wire or Group.
 type section struct {
 	Title   string
 	Rows    []row
@@ -62,8 +68,12 @@ func (r *Report) sections() (all []section) {
 		if i > 0 {
 			s.Title, subject = "The same on a "+r.wireAbout(contenders[0].Wire), subject+"-"+contenders[0].Wire
 		}
-		s.Rows, s.Verdict = r.summary(contenders, subject)
+		baseline := cmp.Or(r.contender(subject), new(Contender)).Baseline
+		s.Rows, s.Verdict = r.summary(contenders, r.headlines(), subject, baseline)
 		all = append(all, s)
+	}
+	for _, g := range r.groups() {
+		all = append(all, r.groupSection(g))
 	}
 	return all
 }
@@ -177,30 +187,49 @@ func (r *Report) sweepRows() []row {
 	return rows
 }
 
-// summary returns a table of the headline metrics, and sentences that say which differences exceed the noise.
-func (r *Report) summary(contenders []Contender, subjectName string) (rows []row, verdict []string) {
+// column is a headline metric with its workload.
+type column struct {
+	workload Workload
+	metric   Metric
+}
+
+func (r *Report) headlines() (columns []column) {
+	for _, w := range r.Workloads {
+		for _, m := range w.Metrics {
+			if m.Headline != "" {
+				columns = append(columns, column{w, m})
+			}
+		}
+	}
+	return columns
+}
+
+// cell returns a contender's result in a column, or nil.
+func (r *Report) cell(contender string, c column) *Result {
+	return r.Result(contender, c.workload.Name, c.metric.Name)
+}
+
+// summary returns a table, and sentences that say which differences between subject and baseline exceed the noise.
+func (r *Report) summary(contenders []Contender, columns []column, subject, baseline string) (rows []row, verdict []string) {
 	rows = []row{{""}}
 	for _, c := range contenders {
 		rows = append(rows, row{c.Name})
 	}
-	subject := cmp.Or(r.contender(subjectName), new(Contender))
-	ratios, by := row{subject.Name + "/" + subject.Baseline}, map[string][]string{}
-	for _, w := range r.Workloads {
-		for _, m := range w.Metrics {
-			if m.Headline == "" {
-				continue
-			}
-			rows[0] = append(rows[0], m.Headline)
-			for i, c := range contenders {
-				rows[i+1] = append(rows[i+1], r.Result(c.Name, w.Name, m.Name).median())
-			}
-			cell, own, base := "-", r.Result(subject.Name, w.Name, m.Name), r.Result(subject.Baseline, w.Name, m.Name)
-			if own != nil && own.Ratio != nil && base != nil {
-				v := judge(&m, base, own)
-				cell, by[v] = number(own.Ratio.Value, 2), append(by[v], m.Headline)
-			}
-			ratios = append(ratios, cell)
+	ratios := row{subject + "/" + baseline}
+	by := map[string][]string{} // the headlines, by verdict
+	for _, col := range columns {
+		rows[0] = append(rows[0], col.metric.Headline)
+		for i, c := range contenders {
+			rows[i+1] = append(rows[i+1], r.cell(c.Name, col).median())
 		}
+		own, base := r.cell(subject, col), r.cell(baseline, col)
+		if !col.metric.Compared || own == nil || base == nil || base.Median == 0 {
+			ratios = append(ratios, "-")
+			continue
+		}
+		ratios = append(ratios, number(own.Median/base.Median, 2))
+		v := judge(&col.metric, base, own)
+		by[v] = append(by[v], col.metric.Headline)
 	}
 	if len(by) == 0 {
 		return rows, nil

@@ -24,10 +24,17 @@ const (
 // color returns the color of a contender, which in an overview is the same on every wire. The colors stay distinct for
 // color-blind readers.
 func (r *Report) color(c *Contender) string {
+	const blue, pink = "#0072b2", "#cc79a7"
+	if c.Group != "" {
+		if slices.ContainsFunc(r.groups(), func(g Group) bool { return g.Subject == c.Name }) {
+			return blue
+		}
+		return pink
+	}
 	i := slices.IndexFunc(r.Contenders, func(x Contender) bool {
 		return x.Name == c.Name || r.Overview != nil && x.Name+"-"+c.Wire == c.Name
 	})
-	return []string{"#8c8c8c", "#e69f00", "#0072b2", "#56b4e9", "#009e73", "#cc79a7", "#d55e00"}[i%7]
+	return []string{"#8c8c8c", "#e69f00", blue, "#56b4e9", "#009e73", pink, "#d55e00"}[i%7]
 }
 
 // plot is one SVG figure. Its text has the CSS color of its surroundings.
@@ -49,9 +56,9 @@ func (p *plot) svg(x, y int) string {
 }
 
 // bars draws the median of each contender, with a whisker from the lowest round to the highest. It returns nil without results.
-func (r *Report) bars(w *Workload, m *Metric) *plot {
+func (r *Report) bars(titlePrefix string, contenders []Contender, w *Workload, m *Metric) *plot {
 	most, left := 0.0, 0
-	for _, c := range r.Contenders {
+	for _, c := range contenders {
 		if res := r.Result(c.Name, w.Name, m.Name); res != nil {
 			most, left = max(most, res.Max), max(left, min(220, 12+7*len(c.Name)))
 		}
@@ -59,14 +66,14 @@ func (r *Report) bars(w *Workload, m *Metric) *plot {
 	if most == 0 {
 		return nil
 	}
-	p := newPlot(fmt.Sprintf("%s, %s (%s is better)", w.Name, m.Title, m.Better))
+	p := newPlot(titlePrefix + fmt.Sprintf("%s, %s (%s is better)", w.Name, m.Title, m.Better))
 	x := func(v float64) float64 { return float64(left) + max(0, v)/most*float64(plotWidth-left-56) }
-	for i, c := range r.Contenders {
+	for i, c := range contenders {
 		res := r.Result(c.Name, w.Name, m.Name)
 		if res == nil {
 			continue
 		}
-		if r.Overview != nil && i > 0 && c.Wire != r.Contenders[i-1].Wire {
+		if r.Overview != nil && i > 0 && c.Wire != contenders[i-1].Wire {
 			p.y += barRow / 2
 		}
 		p.text(0, p.y+13, "", c.Name)
@@ -215,10 +222,11 @@ func (r *Report) plots() (bars, lines []*plot) {
 		}
 		for _, m := range w.Metrics {
 			if m.Headline != "" || m.Compared && r.Overview == nil {
-				bars = append(bars, r.bars(&w, &m))
+				bars = append(bars, r.bars("", r.ungrouped(), &w, &m))
 			}
 		}
 	}
+	bars = append(bars, r.groupBars()...)
 	if len(groups) == 1 {
 		lines = slices.Insert(lines, 0, r.sweep())
 	} else { // the distributions of two wires stay side by side
@@ -232,6 +240,9 @@ func (r *Report) plots() (bars, lines []*plot) {
 func (r *Report) captions() (lines []string) {
 	for _, contenders := range r.byWire()[1:] {
 		lines = append(lines, fmt.Sprintf("-%s: on a %s", contenders[0].Wire, r.wireAbout(contenders[0].Wire)))
+	}
+	for _, g := range r.groups() {
+		lines = append(lines, g.Name+": "+g.Title)
 	}
 	if w := r.workload(loadedWorkload); w != nil {
 		lines = append(lines, w.Name+": "+w.About)

@@ -66,6 +66,8 @@ type Contender struct {
 	Wire     string  `json:"wire"`
 	Baseline string  `json:"baseline"` // the contender that it is compared with
 	Daemon   *Daemon `json:"daemon,omitempty"`
+	Group    string  `json:"group,omitempty"`   // the name of the only Group that shows it; "" = the summary of its wire does
+	Version  string  `json:"version,omitempty"` // of a rival
 }
 
 // Daemon holds the status of a contender's daemons after the run.
