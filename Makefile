@@ -170,9 +170,9 @@ stock: ## run the tests that need IPVS, ESP or a bridge's conntrack on Debian's 
 		CGO_ENABLED=0 $(GO) test -trimpath -tags e2e,soak -count 1 -v -timeout 90m -run '^TestDebianKernel$$' ./bench/interop
 
 .PHONY: bench
-bench: build ## compare containers on overlayd and on the kernel's VXLAN on two wires, in six minutes; write bench.json and bench.html (root)
+bench: build ## compare overlayd with the kernel's VXLAN, a plain bridge and an encrypted rival, in eight minutes; write bench.json and bench.html (root)
 	@$(need-root)
-	@exec ./bin/overlayctl bench --overview --wires card,vm --loaded --json bench.json --html bench.html $(BENCHFLAGS)
+	@exec ./bin/overlayctl bench --overview --wires card,vm --loaded --local-paths --rival auto --json bench.json --html bench.html $(BENCHFLAGS)
 
 .PHONY: bench-all
 bench-all: build ## run the full matrix of contenders and workloads, in half an hour (root)

@@ -42,7 +42,8 @@ type settings struct {
 	Options
 	json, html, to         string
 	quick, check, overview bool
-	loaded                 bool
+	loaded, local          bool
+	rival                  string
 	wires                  []string
 	rate                   bitRate
 	port, kernelPort       uint16
@@ -81,6 +82,10 @@ func Command() *cobra.Command {
 	f.BoolVar(&s.overview, "overview", false, "measure containers in a lab with a simulated NIC, and print a summary")
 	f.StringSliceVar(&s.wires, "wires", []string{wireCard.name}, "with --overview: `names` of the simulated links: card, a NIC with offloads, and vm, which lacks tunnel and UDP segmentation offload")
 	f.BoolVar(&s.loaded, "loaded", false, "with --to and --overview: also measure latency under load from a bulk flow, which uses "+loadedCongestion+" unless you give --congestion-control")
+	f.BoolVar(&s.local, "local-paths", false,
+		"with --overview: also measure egress, a published port and two containers of one host, beside a plain bridge")
+	f.StringVar(&s.rival, "rival", rivalNone, "with --overview: compare the encrypted network with the tunnel of this `name`: "+
+		"wireguard (the kernel's), nebula, wireguard-go, or auto for the first that is installed")
 	f.StringSliceVar(&s.Contenders, "contenders", []string{wordDefault}, "`names` of the contenders, separated by commas; their baselines are added")
 	f.StringSliceVar(&s.Workloads, "workloads", nil, "`names` of the workloads, separated by commas (default all)")
 	f.IntVar(&s.Rounds, "rounds", matrixPace.rounds, fmt.Sprintf("number of repetitions of each measurement; %d with --overview", overviewPace.rounds))
@@ -114,7 +119,7 @@ func (s *settings) prepare(cmd *cobra.Command) (_ func(context.Context) (*report
 		_, err := s.plan()
 		return func(ctx context.Context) (*report.Report, error) { return Run(ctx, s.Options) }, err
 	}
-	v, err := newOverview(s)
+	v, err := newOverview(cmd.Context(), s)
 	switch {
 	case err != nil:
 		return nil, err
@@ -142,11 +147,13 @@ func (s *settings) prepare(cmd *cobra.Command) (_ func(context.Context) (*report
 func (s *settings) applyMode(f *pflag.FlagSet) error {
 	p, ignored, mode := matrixPace, []string{"rate", "port", "kernel-port"}, "without --to"
 	if f.Changed("to") {
-		p, ignored, mode = nodePace, []string{"overview", "check", "overlayd", "overlayctl", "wires"}, "with --to"
+		p, ignored, mode = nodePace, []string{"overview", "check", "overlayd", "overlayctl", "wires", "local-paths", "rival"}, "with --to"
 	} else if s.overview {
 		p, ignored, mode = overviewPace, append(ignored, "check"), "with --overview"
 	} else if f.Changed("wires") || f.Changed("loaded") {
 		return errors.New("--wires and --loaded have no effect in the full matrix: add --overview, or leave them out")
+	} else if f.Changed("local-paths") || f.Changed("rival") {
+		return errors.New("--local-paths and --rival have no effect in the full matrix: add --overview, or leave them out")
 	}
 	if i := slices.IndexFunc(ignored, f.Changed); i >= 0 {
 		return fmt.Errorf("--%s has no effect %s: leave it out", ignored[i], mode)

@@ -50,6 +50,8 @@ type contender struct {
 	busyPoll    int          // overlayd's busy_poll, in microseconds
 	baseline    string       // the kernel contender with the same wire and attachment
 	byDefault   bool
+	group       string // the report.Group that it was added for, or ""
+	rival       *rival // the tunnel that replaces VXLAN, or nil
 }
 
 const (
@@ -195,5 +197,9 @@ func (c *contender) scenario() testbed.Scenario {
 
 // entry returns the contender's entry in the report.
 func (c *contender) entry() report.Contender {
-	return report.Contender{Name: c.name, About: c.about, Wire: c.wire.name, Baseline: c.baseline}
+	entry := report.Contender{Name: c.name, About: c.about, Wire: c.wire.name, Baseline: c.baseline, Group: c.group}
+	if c.rival != nil {
+		entry.Version = c.rival.version
+	}
+	return entry
 }

@@ -12,6 +12,9 @@
 // cluster. A lab can repeat them on a second wire. For nodes, the daemons send the traffic (cmd/internal/apiserver/hostbench), and
 // bottleneck.go says what limits the result.
 //
+// In a lab, an overview can add groups of two contenders. overview_local.go compares egress, a published port and one host with a
+// plain bridge (bridge.go). rival*.go compare the encrypted network with WireGuard or Nebula.
+//
 // The full matrix also records each daemon's idle CPU time and its peak memory in each workload.
 //
 // To add a contender, workload or target, add a line to contenders, workloads, floors or limits. Results go into a
@@ -21,7 +24,7 @@
 //
 // Run takes one measurement at a time, on the caller's goroutine. In addition to the goroutines of bench/testbed and
 // bench/load, it starts one for background traffic (rtt-tcp-busy and table-1m) and a short-lived one for each namespace
-// that it creates. All have exited when Run returns.
+// that it creates. All have exited when Run returns. A rival has one goroutine for each daemon, until its lab is closed.
 //
 // Labs need Linux and root. The package may import any package of this module. Only cmd imports it.
 package compare

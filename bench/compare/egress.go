@@ -4,13 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
-	"os"
-
-	"github.com/google/nftables"
-	"github.com/google/nftables/expr"
-	"github.com/vishvananda/netlink"
 
 	"github.com/overlayd/overlayd/bench/load"
 	"github.com/overlayd/overlayd/bench/report"
@@ -47,13 +41,14 @@ func setUpEgress(containers int) func(*contenderLab) error {
 			s.inside = append(s.inside, c)
 		}
 		if s.kind != testbed.Overlayd {
-			if err := host.Do(makeBridge); err != nil {
+			bridge := s.egressBridge()
+			if err := errors.Join(bridge.create(), bridge.masquerade()); err != nil {
 				return fmt.Errorf("make a bridge for containers on %s: %w", host.Name(), err)
 			}
 			for i := range containers {
 				c := new(benchhost.Container)
 				s.added = append(s.added, c)
-				if err := attachToBridge(c, host, i+1); err != nil {
+				if err := bridge.attach(c, i+1); err != nil {
 					return fmt.Errorf("put a container on the bridge of %s: %w", host.Name(), err)
 				}
 				s.inside = append(s.inside, c)
@@ -64,63 +59,9 @@ func setUpEgress(containers int) func(*contenderLab) error {
 	}
 }
 
-// addressOf returns the address with this host number in the network's subnet.
-func addressOf(number int) netip.Prefix {
-	return netip.PrefixFrom(netip.AddrFrom4([4]byte{10, networkVNI, 0, byte(number)}), subnetOf(networkVNI).Bits())
-}
-
-// gateway is the address of the bridge, the last one of the subnet.
-func gateway() netip.Addr { return addressOf(254).Addr() }
-
-const hostBridge = "br0"
-
-// makeBridge creates the bridge and the masquerade rule. It must run in the host's namespace.
-func makeBridge() error {
-	b := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: hostBridge}}
-	if err := netlink.LinkAdd(b); err != nil {
-		return err
-	}
-	at := &netlink.Addr{IPNet: &net.IPNet{IP: gateway().AsSlice(), Mask: net.CIDRMask(subnetOf(networkVNI).Bits(), 32)}}
-	if err := errors.Join(netlink.AddrAdd(b, at), netlink.LinkSetUp(b), os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0)); err != nil {
-		return err
-	}
-	conn, err := nftables.New()
-	if err != nil {
-		return err
-	}
-	table := conn.AddTable(&nftables.Table{Family: nftables.TableFamilyIPv4, Name: "bench"})
-	chain := conn.AddChain(&nftables.Chain{
-		Name: "postrouting", Table: table, Type: nftables.ChainTypeNAT, Hooknum: nftables.ChainHookPostrouting, Priority: nftables.ChainPriorityNATSource,
-	})
-	conn.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: []expr.Any{
-		&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: 1}, &expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: append([]byte(hostBridge), 0)}, &expr.Masq{},
-	}})
-	return conn.Flush()
-}
-
-// attachToBridge creates a container on the bridge of a host.
-func attachToBridge(c *benchhost.Container, host *testbed.Host, number int) (err error) {
-	c.Namespace, err = benchhost.NewNamespace()
-	if err != nil {
-		return err
-	}
-	err = host.Do(func() error {
-		bridge, err := netlink.LinkByName(hostBridge)
-		if err != nil {
-			return err
-		}
-		veth := &netlink.Veth{
-			LinkAttrs: netlink.LinkAttrs{Name: fmt.Sprintf("veth%d", number), MasterIndex: bridge.Attrs().Index},
-			PeerName:  benchhost.Device, PeerNamespace: netlink.NsFd(c.FD()),
-		}
-		return errors.Join(netlink.LinkAdd(veth), netlink.LinkSetUp(veth))
-	})
-	if err != nil {
-		return err
-	}
-	return c.Do(func() error {
-		return errors.Join(c.Configure(addressOf(number)), netlink.RouteAdd(&netlink.Route{Gw: gateway().AsSlice()}))
-	})
+// egressBridge returns the baseline's bridge in the lab of egressScenario.
+func (s *contenderLab) egressBridge() plainBridge {
+	return plainBridge{host: s.lab.Hosts()[0], subnet: subnetOf(networkVNI)}
 }
 
 // egressBulk returns a workload of bulk TCP between a container and an external host.

@@ -22,6 +22,7 @@ type contenderLab struct {
 	inside []load.Namespace       // containers that send egress traffic
 	path   path
 	usage  usage
+	tunnel *tunnel // of a rival, or nil
 }
 
 // close removes the added containers and then the lab.
@@ -31,6 +32,9 @@ func (s *contenderLab) close() error {
 		errs = append(errs, c.Close())
 	}
 	s.added = nil
+	if s.tunnel != nil {
+		s.tunnel.close()
+	}
 	return errors.Join(append(errs, s.lab.Close())...)
 }
 
@@ -56,13 +60,28 @@ func (p *plan) bringUp(ctx context.Context) (*labSet, error) {
 		if _, err := fmt.Fprintf(p.Progress, "bring up %s\n", c.name); err != nil {
 			return nil, errors.Join(fmt.Errorf("print the progress: %w", err), a.closeAll())
 		}
-		s, err := p.startLab(ctx, c, c.scenario(), (*contenderLab).setUpPath)
+		s, err := p.startContender(ctx, c)
 		if err != nil {
 			return nil, errors.Join(err, a.closeAll())
 		}
 		a.labs = append(a.labs, s)
 	}
 	return a, nil
+}
+
+// startContender starts the lab that a contender keeps for the whole run.
+func (p *plan) startContender(ctx context.Context, c contender) (*contenderLab, error) {
+	if c.isLocal() {
+		return p.startLab(ctx, c, egressScenario(localContainers)(&c), func(s *contenderLab) error { return s.setUpLocalPath(ctx) })
+	}
+	if c.rival == nil {
+		return p.startLab(ctx, c, c.scenario(), (*contenderLab).setUpPath)
+	}
+	s, err := p.startLab(ctx, c, c.scenario(), func(s *contenderLab) error { return s.setUpRival(ctx) })
+	if err != nil {
+		return nil, fmt.Errorf("bring up %s: %w; choose another --rival, or %s", c.name, err, rivalNone)
+	}
+	return s, nil
 }
 
 // startLab starts a lab for a contender, calls setUpPath, and checks the path. On error it removes the lab.
@@ -184,6 +203,9 @@ func (s *contenderLab) logs() string {
 
 // alive returns an error if a daemon has exited.
 func (s *contenderLab) alive() error {
+	if s.tunnel != nil {
+		return s.tunnel.alive()
+	}
 	for _, h := range s.lab.Hosts() {
 		if h.RunsOverlayd() && h.PID() == 0 {
 			return fmt.Errorf("the overlayd of %s has ended%s", h.Name(), h.LogTail())

@@ -73,17 +73,20 @@ type hostPair interface {
 	close() error
 }
 
-// overview is a short run of five contenders between two hosts, on one wire or several.
+// overview is a short run of five contenders between two hosts, on one wire or several. A lab can add groups: a rival
+// and the local paths.
 type overview struct {
 	Options
 	rate       bitRate
 	wires      []wire
-	contenders []contender // of all wires
+	contenders []contender // of all wires and groups
 	loads      []loadSpec
+	groups     []report.Group
+	warnings   []string // about groups that were asked for and left out
 }
 
 // newOverview checks the flags.
-func newOverview(s *settings) (_ *overview, err error) {
+func newOverview(ctx context.Context, s *settings) (_ *overview, err error) {
 	v := &overview{Options: s.Options, rate: s.rate}
 	if err := cmp.Or(v.check(), load.Check(v.request(overlaydv1.BenchLoad_KIND_CONNECT, 1))); err != nil {
 		return nil, err
@@ -95,6 +98,13 @@ func newOverview(s *settings) (_ *overview, err error) {
 	if err != nil {
 		return nil, err
 	}
+	rival, err := v.chooseRival(ctx, s.rival)
+	if err != nil {
+		return nil, err
+	}
+	if rival != nil {
+		v.Contenders = append(slices.Clip(v.Contenders), encryptedName)
+	}
 	chosen, err := chooseFrom(overviewContenders(), v.Contenders)
 	if err != nil {
 		return nil, err
@@ -105,10 +115,19 @@ func newOverview(s *settings) (_ *overview, err error) {
 		names = append(slices.Clip(names), loadedWorkload)
 	}
 	v.loads, err = chooseNamed("workload", overviewLoads(!s.overview, v.Congestion), names, func(l loadSpec) string { return l.Name })
+	if err != nil {
+		return nil, err
+	}
 	if !s.loaded && len(names) == 0 {
 		v.leaveOut(loadedWorkload)
 	}
-	return v, err
+	if rival != nil {
+		v.addRival(rival)
+	}
+	if s.local {
+		v.addLocalPaths()
+	}
+	return v, nil
 }
 
 func (v *overview) leaveOut(workload string) {
@@ -138,7 +157,7 @@ func (v *overview) run(ctx context.Context, hosts hostPair) (*report.Report, err
 	start := time.Now()
 	r := &report.Report{
 		Schema: report.Schema, Start: start.UTC().Truncate(time.Second),
-		Overview: &report.Overview{Subject: nameOn(v.wires[0], overlaydName), Headers: header.EthernetLen + udpHeaders},
+		Overview: &report.Overview{Subject: nameOn(v.wires[0], overlaydName), Headers: header.EthernetLen + udpHeaders, Groups: v.groups},
 	}
 	mtus, err := hosts.open(ctx, r)
 	if err == nil {
@@ -157,6 +176,7 @@ func (v *overview) run(ctx context.Context, hosts hostPair) (*report.Report, err
 		"The two ends of UDP and of idle round trips stay on different cores, as with iperf3 -A or taskset. The UDP receiver has an 8 MB " +
 			"buffer, so it may lose less than iperf3. Round trips are whole ones, as with sockperf --full-rtt, which otherwise prints half.",
 	}}
+	r.Warnings = append(r.Warnings, v.warnings...)
 	r.Summarise()
 	hosts.conclude(r)
 	return r, cleanup
@@ -176,11 +196,8 @@ func (v *overview) measure(ctx context.Context, hosts hostPair, r *report.Report
 	}
 	for round := 1; round <= v.Rounds; round++ {
 		for _, l := range loads {
-			for i, w := range v.wires {
-				if i > 0 && !l.headline() { // the size sweep runs once
-					continue
-				}
-				if err := v.turn(ctx, hosts, r, mtus, round, &l, w); err != nil {
+			for _, contenders := range v.turns(&l) {
+				if err := v.turn(ctx, hosts, r, mtus, round, &l, contenders); err != nil {
 					return err
 				}
 			}
@@ -189,11 +206,41 @@ func (v *overview) measure(ctx context.Context, hosts hostPair, r *report.Report
 	return nil
 }
 
-// turn measures a workload with the contenders of one wire, and prints a line of progress.
-func (v *overview) turn(ctx context.Context, hosts hostPair, r *report.Report, mtus map[string]int, round int, l *loadSpec, w wire) error {
-	line := fmt.Sprintf("round %d of %d  %-9s %-4s", round, v.Rounds, l.Name, l.Metrics[0].Unit)
+// turns returns the contenders of a workload: a list for each wire, and one for each local path.
+func (v *overview) turns(l *loadSpec) (turns [][]contender) {
+	last := ""
 	for _, c := range v.contenders {
-		if c.wire.name != w.name || mtus[c.name] == 0 || l.only != "" && l.only != c.name {
+		if !v.runs(&c, l) {
+			continue
+		}
+		turn := c.wire.name
+		if c.isLocal() {
+			turn = c.group
+		}
+		if turn != last {
+			turns, last = append(turns, nil), turn
+		}
+		turns[len(turns)-1] = append(turns[len(turns)-1], c)
+	}
+	return turns
+}
+
+// runs reports whether a workload is meant for the contender's wire or group.
+func (v *overview) runs(c *contender, l *loadSpec) bool {
+	if c.isLocal() {
+		return slices.Contains(localWorkloads(), l.Name)
+	}
+	inSizeSweep := c.rival == nil && c.wire.name == v.wires[0].name
+	return inSizeSweep || l.headline()
+}
+
+// turn measures a workload with each of the contenders, and prints a line of progress.
+func (v *overview) turn(
+	ctx context.Context, hosts hostPair, r *report.Report, mtus map[string]int, round int, l *loadSpec, contenders []contender,
+) error {
+	line := fmt.Sprintf("round %d of %d  %-9s %-4s", round, v.Rounds, l.Name, l.Metrics[0].Unit)
+	for _, c := range contenders {
+		if mtus[c.name] == 0 || l.only != "" && l.only != c.name {
 			continue
 		}
 		values, err := v.once(ctx, hosts, r.Overview, &c, mtus[c.name], l)
@@ -255,7 +302,7 @@ func (v *overview) once(ctx context.Context, hosts hostPair, o *report.Overview,
 	if res.Rate == 0 && len(res.RoundTrips) == 0 {
 		return nil, errNothing
 	}
-	if l.kind == overlaydv1.BenchLoad_KIND_TCP && c.wire.name == v.wires[0].name {
+	if l.kind == overlaydv1.BenchLoad_KIND_TCP && c.group == "" && c.wire.name == v.wires[0].name {
 		o.LinkRate = max(o.LinkRate, res.Rate/efficiency/1e9)
 	}
 	var values []float64

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// TestWires has the flags of make bench, with fewer contenders and workloads.
+// TestWires has the wires of make bench, with fewer contenders and workloads.
 func TestWires(t *testing.T) {
 	root(t)
 	data := filepath.Join(t.TempDir(), "bench.json")

@@ -54,6 +54,10 @@ func (p *labPair) open(ctx context.Context, r *report.Report) (mtus map[string]i
 	o.Hosts = []string{fmt.Sprintf("Linux %s, %d cores of %s, overlayd %s", e.Kernel, e.Cores, e.CPU, api.BuildVersion().Version)}
 	mtus = map[string]int{}
 	for _, s := range p.labSet.labs {
+		if s.tunnel != nil && !s.tunnel.hasTSO {
+			r.Warnings = append(r.Warnings, fmt.Sprintf("the device of %s %s has no TCP segmentation offload, which favours overlayd. "+
+				"Compare with a release that has it.", s.rival.title, s.rival.version))
+		}
 		err = errors.Join(err, s.path.from.Do(func() (err error) {
 			mtus[s.name], err = link.MTU(benchhost.Device)
 			return err
@@ -65,7 +69,8 @@ func (p *labPair) open(ctx context.Context, r *report.Report) (mtus map[string]i
 func (p *labPair) measure(ctx context.Context, contender string, l *overlaydv1.BenchLoad) (*overlaydv1.MeasureResponse, error) {
 	s := p.labSet.labs[slices.IndexFunc(p.labSet.labs, func(s *contenderLab) bool { return s.name == contender })]
 	client := load.Client{From: s.path.from, To: netip.AddrPortFrom(s.path.address, defaultPort)}
-	server, err := load.Listen(s.path.to, client.To, client.Token)
+	listen := netip.AddrPortFrom(cmp.Or(s.path.translated, s.path.address), defaultPort)
+	server, err := load.Listen(s.path.to, listen, client.Token)
 	if err != nil {
 		return nil, err
 	}

@@ -18,6 +18,12 @@ const (
 	busiestCore  = "busiest_core"
 )
 
+// Names that localWorkloads refers to.
+const (
+	roundTripWorkload = "rtt-tcp"
+	connectWorkload   = "new-conn"
+)
+
 // loadedWorkload measures latency under load. An overview runs it only on request.
 const loadedWorkload = "rtt-tcp-busy"
 
@@ -109,7 +115,7 @@ func bulkLoad(flows int, separate bool) loadSpec {
 
 func roundTripLoad() loadSpec {
 	l := loadSpec{kind: overlaydv1.BenchLoad_KIND_ROUND_TRIP, share: 0.3}
-	l.Name, l.About = "rtt-tcp", "round trips of 64 bytes over TCP, one at a time"
+	l.Name, l.About = roundTripWorkload, "round trips of 64 bytes over TCP, one at a time"
 	l.addPercentiles(map[int]string{500: "RTT us", 990: "p99 us"}, 500, 10, 100, 250, 750, 900, 950, 990, 999)
 	return l
 }
@@ -135,7 +141,7 @@ func (l *loadSpec) addPercentiles(headlines map[int]string, milles ...int) {
 
 func connectLoad() loadSpec {
 	l := loadSpec{kind: overlaydv1.BenchLoad_KIND_CONNECT, share: 0.2}
-	l.Name, l.About = "new-conn", "new TCP connections with one request and response each, one at a time"
+	l.Name, l.About = connectWorkload, "new TCP connections with one request and response each, one at a time"
 	l.add(report.Metric{Name: "connections", Title: "k/s", Unit: "k/s", Better: report.More, Digits: 2, Headline: "CONN k/s"}, sample.thousands)
 	return l
 }

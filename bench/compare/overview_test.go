@@ -30,6 +30,11 @@ func TestModeRefusals(t *testing.T) {
 		"--to h2 --port 7801":          "choose two ports",
 		"--to h2 --workloads table-1m": "choose from tcp-1, tcp-4, rtt-tcp",
 		"--overview --contenders veth": "underlay, kernel",
+		"--local-paths":                "add --overview",
+		"--rival auto":                 "add --overview",
+		"--to h2 --local-paths":        "--local-paths has no effect with --to",
+		"--to h2 --rival auto":         "--rival has no effect with --to",
+		"--overview --rival ipsec":     "choose from wireguard, nebula, wireguard-go, auto, none",
 		"--loaded":                     "add --overview",
 		"--wires vm":                   "add --overview",
 		"--to h2 --wires vm":           "--wires has no effect with --to",
@@ -68,7 +73,7 @@ func TestOverviewChoice(t *testing.T) {
 		{wires: "vm", workloads: "rtt-tcp-busy", want: map[string]string{"underlay-vm": "LOADED_ROUND_TRIP:cubic", "kernel-vm": "LOADED_ROUND_TRIP:cubic"}},
 		{wires: "card", workloads: "tcp-1", loaded: true, congestion: "bbr", want: map[string]string{"underlay": "TCP:bbr LOADED_ROUND_TRIP:bbr", "kernel": "TCP:bbr LOADED_ROUND_TRIP:bbr"}},
 	} {
-		v, err := newOverview(&settings{overview: true, wires: strings.Fields(c.wires), loaded: c.loaded, Options: Options{
+		v, err := newOverview(t.Context(), &settings{overview: true, wires: strings.Fields(c.wires), loaded: c.loaded, Options: Options{
 			Contenders: []string{underlayName}, Workloads: strings.Fields(c.workloads), Congestion: c.congestion, Rounds: 1, Duration: time.Second, Progress: io.Discard,
 		}})
 		if err != nil {

@@ -16,8 +16,9 @@ import (
 
 // path holds the endpoints of a contender's traffic.
 type path struct {
-	from, to load.Namespace
-	address  netip.Addr // of to
+	from, to   load.Namespace
+	address    netip.Addr // that from sends to
+	translated netip.Addr // the address of to, if DNAT leads there
 }
 
 // timing holds the durations of one measurement.
