@@ -36,9 +36,8 @@ func (a *app) cniCommand() *cobra.Command {
 }
 
 func (a *app) cniInstallCommand() *cobra.Command {
-	var program, configs string
-	var folders []string
-	var r routed
+	var o cniOptions
+	r := &o.routed
 	cmd := &cobra.Command{
 		Use:   "install NETWORK",
 		Short: "Let container runtimes on this host use a network of the cluster",
@@ -64,57 +63,14 @@ the containernetworking-plugins package.`,
 		ValidArgsFunction: positions(a.completeClusterNetwork()),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.change(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				res, err := c.GetNetwork(ctx, &overlaydv1.GetNetworkRequest{Network: args[0]})
-				if err != nil {
-					return err
-				}
-				name := res.GetNetwork().GetName()
-				list, err := cniconf.Read(cniconf.File(configs, name))
-				if err != nil {
-					return err
-				}
-				list.Name(name)
-				block := ""
-				if r.on {
-					blocks, err := r.install(ctx, c, res.GetNetwork(), list, folders)
-					if err != nil {
-						return err
-					}
-					block = fmt.Sprintf(" Its containers have %s.", strings.Join(convert.Texts(blocks), " and "))
-				} else {
-					if err := cniconf.UseOverlayd(list, name, a.socket, defaultSocket); err != nil {
-						return err
-					}
-					program, err = findBeside(cniProgram, program)
-					if err != nil {
-						return err
-					}
-					for _, dir := range folders {
-						if err := linkTo(program, filepath.Join(dir, cniconf.Type)); err != nil {
-							return fmt.Errorf("install the plugin: %w", err)
-						}
-					}
-				}
-				if err := list.Write(); err != nil {
-					return fmt.Errorf("write the configuration of network %s: %w", name, err)
-				}
-				if link := cniconf.File(nomadConfigs, name); configs == cniconf.Dir {
-					_ = os.MkdirAll(nomadConfigs, 0o755) // other runtimes must work on a host whose /opt is read-only
-					_ = os.Symlink(list.File, link)      // never replaces the operator's own file
-				}
-				for _, w := range list.Warnings {
-					if _, err := fmt.Fprintf(a.stderr, "warning: %s: %s\n", list.File, w); err != nil {
-						return err
-					}
-				}
-				return a.answer(res, "Container runtimes on this host find network %s: %s.%s", name, list.File, block)
+				return a.installCNI(ctx, c, args[0], &o)
 			})
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&configs, "config-dir", cniconf.Dir, "CNI configuration `directory`")
-	f.StringSliceVar(&folders, "bin-dir", cniPrograms, "CNI plugin `directories`")
-	f.StringVar(&program, "plugin", "", "`path` of overlayd-cni (default: beside overlayctl)")
+	f.StringVar(&o.configDir, "config-dir", cniconf.Dir, "CNI configuration `directory`")
+	f.StringSliceVar(&o.binDirs, "bin-dir", cniPrograms, "CNI plugin `directories`")
+	f.StringVar(&o.plugin, "plugin", "", "`path` of overlayd-cni (default: beside overlayctl)")
 	f.BoolVar(&r.on, "routed", false, "allocate an address block to this host and route its containers' traffic")
 	f.StringVar(&r.block, "block", "", "`prefix` of the block, such as 10.42.7.0/24, optionally followed by a comma and an IPv6 prefix (default: a free block)")
 	f.BoolVar(&r.ipv6, "ipv6", true, "with --routed, also allocate an IPv6 block if the network has an IPv6 subnet")
@@ -123,6 +79,68 @@ the containernetworking-plugins package.`,
 	completeFlag(cmd, "host-netns", a.completeNetNS())
 	a.addOutput(cmd)
 	return cmd
+}
+
+// cniOptions has the flags of cni install.
+type cniOptions struct {
+	configDir string
+	binDirs   []string
+	plugin    string // "" = beside overlayctl
+	routed    routed
+}
+
+// installCNI writes the CNI configuration of a network.
+func (a *app) installCNI(ctx context.Context, c *api.Client, network string, o *cniOptions) error {
+	res, err := c.GetNetwork(ctx, &overlaydv1.GetNetworkRequest{Network: network})
+	if err != nil {
+		return err
+	}
+	name := res.GetNetwork().GetName()
+	list, err := cniconf.Read(cniconf.File(o.configDir, name))
+	if err != nil {
+		return err
+	}
+	list.Name(name)
+	block := ""
+	if o.routed.on {
+		blocks, err := o.routed.install(ctx, c, res.GetNetwork(), list, o.binDirs)
+		if err != nil {
+			return err
+		}
+		block = fmt.Sprintf(" Its containers have %s.", strings.Join(convert.Texts(blocks), " and "))
+	} else if err := a.installCNIPlugin(list, name, o); err != nil {
+		return err
+	}
+	if err := list.Write(); err != nil {
+		return fmt.Errorf("write the configuration of network %s: %w", name, err)
+	}
+	if o.configDir == cniconf.Dir {
+		_ = os.MkdirAll(nomadConfigs, 0o755)                        // other runtimes must work on a host whose /opt is read-only
+		_ = os.Symlink(list.File, cniconf.File(nomadConfigs, name)) // never replaces the operator's own file
+	}
+	for _, w := range list.Warnings {
+		if _, err := fmt.Fprintf(a.stderr, "warning: %s: %s\n", list.File, w); err != nil {
+			return err
+		}
+	}
+	return a.answer(res, "Container runtimes on this host find network %s: %s.%s", name, list.File, block)
+}
+
+// installCNIPlugin configures list to use overlayd-cni, and links that program into the plugin directories.
+func (a *app) installCNIPlugin(list *cniconf.List, network string, o *cniOptions) error {
+	if err := cniconf.UseOverlayd(list, network, a.socket, defaultSocket); err != nil {
+		return err
+	}
+	program, err := findBeside(cniProgram, o.plugin)
+	if err != nil {
+		return err
+	}
+	for _, dir := range o.binDirs {
+		if err := linkTo(program, filepath.Join(dir, cniconf.Type)); err != nil {
+			return fmt.Errorf("install the plugin: %w", err)
+		}
+	}
+	return nil
 }
 
 // routed has the flags for a routed network.
@@ -202,9 +220,10 @@ func findBeside(name, path string) (string, error) {
 
 // linkTo points the symlink link at program. It replaces an existing symlink, but no other kind of file.
 func linkTo(program, link string) error {
-	if there, err := os.Readlink(link); err == nil && there == program {
-		return nil
-	} else if err == nil {
+	if there, err := os.Readlink(link); err == nil {
+		if there == program {
+			return nil
+		}
 		if err := os.Remove(link); err != nil {
 			return err
 		}

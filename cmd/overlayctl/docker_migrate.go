@@ -91,7 +91,8 @@ func parseSubnets(flags []string) (map[string]netip.Prefix, error) {
 	for _, text := range flags {
 		name, cidr, _ := strings.Cut(text, "=")
 		p, err := netip.ParsePrefix(cidr)
-		if err != nil || name == "" || !p.Addr().Is4() || p != p.Masked() || p.Bits() > longest {
+		isIPv4Subnet := err == nil && p.Addr().Is4() && p == p.Masked()
+		if name == "" || !isIPv4Subnet || p.Bits() > longest {
 			return nil, fmt.Errorf("--subnet %q is not a network's name and an IPv4 subnet of /%d or larger, such as shop_default=10.200.0.0/24", text, longest)
 		}
 		subnets[name] = p

@@ -56,11 +56,15 @@ cluster and no open port. No stack file changes, and no container restarts.
 			loop.Until(booting, time.Second/4, func() bool {
 				err = request(cmd, a, protectTime, (*api.Client).ProtectDocker, req, show)
 				_, absent = errors.AsType[*api.DialError](err)
-				return !absent || req.DryRun || req.Off || errors.Is(err, os.ErrPermission) || !a.daemonExpected()
+				turningOn := !req.DryRun && !req.Off
+				mayBeStarting := absent && !errors.Is(err, os.ErrPermission)
+				keepWaiting := turningOn && mayBeStarting && a.daemonExpected()
+				return !keepWaiting
 			})
 			if !absent || !req.DryRun {
 				return err
-			} else if os.Geteuid() != 0 {
+			}
+			if os.Geteuid() != 0 {
 				return errors.New("only root can read the namespaces of Docker's networks: use sudo")
 			}
 			res, err := protect.Preview(cmd.Context(), a.dockerSocket(), req)
@@ -100,8 +104,10 @@ func protectText(req *overlaydv1.ProtectDockerRequest, res *overlaydv1.ProtectDo
 	lines = appendList(lines, "Not verified:", res.Unverified)
 	const advice = " Run this command on each node; --off undoes it."
 	switch {
+	case req.DryRun && res.On:
+		lines = append(lines, "This was a dry run. Protection is on.")
 	case req.DryRun:
-		lines = append(lines, "This was a dry run. Protection is "+map[bool]string{true: "on.", false: "off."}[res.On])
+		lines = append(lines, "This was a dry run. Protection is off.")
 	case req.Off:
 		lines = append(lines, "Protection is off.")
 	case len(res.Verified) == 0:

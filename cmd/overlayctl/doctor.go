@@ -38,8 +38,9 @@ type doctorFlags struct {
 }
 
 func (o *doctorFlags) check(hosts []string) error {
+	examinesHosts := o.cluster || o.standalone || o.save != "" || len(hosts) > 0
 	switch {
-	case len(o.from) > 0 && (o.cluster || o.standalone || o.save != "" || len(hosts) > 0):
+	case len(o.from) > 0 && examinesHosts:
 		return errors.New("--from reads only its files: leave out HOST, --cluster, --standalone and --save")
 	case o.cluster && (o.standalone || len(hosts) > 0):
 		return errors.New("--cluster asks all nodes, and HOST and --standalone only this one: leave out one of them")

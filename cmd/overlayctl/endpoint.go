@@ -203,19 +203,7 @@ func (a *app) endpointListCommand() *cobra.Command {
 
 func (a *app) listEndpoints(ctx context.Context, c *api.Client, network, node string, f *filter) error {
 	if a.output == formatLines || a.output.data() {
-		var rows []*overlaydv1.Endpoint
-		for e, err := range c.Endpoints(ctx, network, node) {
-			if err != nil {
-				return err
-			}
-			if f.keeps(e) {
-				rows = append(rows, e)
-			}
-		}
-		if a.output == formatLines {
-			return printLines(a, slices.DeleteFunc(rows, (*overlaydv1.Endpoint).GetHost)) // a gateway interface is removed with its network
-		}
-		return a.printMessage(&overlaydv1.ListEndpointsResponse{Endpoints: rows})
+		return a.listEndpointData(ctx, c, network, node, f)
 	}
 	t := a.newTable(left("ID").or(5), left("NETWORK"), left("NAME"), left("ADDRESS"), left("MAC").or(1), left("NODE"), left("STATUS"), left("INTERFACE").or(3), left("PUBLISHED").or(4), left("ALLOWED").or(2))
 	nodes, err := c.ListNodes(ctx, &overlaydv1.ListNodesRequest{})
@@ -234,13 +222,7 @@ func (a *app) listEndpoints(ctx context.Context, c *api.Client, network, node st
 		if !f.keeps(e) {
 			continue
 		}
-		if e.Host {
-			e.Name = "(host)" // not a valid endpoint name, so it cannot collide
-		}
-		if down[e.NodeId] {
-			e.Status = "node-down"
-		}
-		t.add(e.Id, e.Network, cmp.Or(e.Name, e.Container), strings.Join(e.Ips, ","), e.Mac, e.Node, capital(e.Status), interfaceText(e), strings.Join(e.Published, ","), allowed(e))
+		t.add(endpointRow(e, down[e.NodeId])...)
 		if len(t.rows) == pageRows {
 			if err := t.flush(); err != nil {
 				return err
@@ -248,6 +230,37 @@ func (a *app) listEndpoints(ctx context.Context, c *api.Client, network, node st
 		}
 	}
 	return t.flush()
+}
+
+// listEndpointData prints the endpoints in a format for programs.
+func (a *app) listEndpointData(ctx context.Context, c *api.Client, network, node string, f *filter) error {
+	var rows []*overlaydv1.Endpoint
+	for e, err := range c.Endpoints(ctx, network, node) {
+		if err != nil {
+			return err
+		}
+		if f.keeps(e) {
+			rows = append(rows, e)
+		}
+	}
+	if a.output == formatLines {
+		return printLines(a, slices.DeleteFunc(rows, (*overlaydv1.Endpoint).GetHost)) // a gateway interface is removed with its network
+	}
+	return a.printMessage(&overlaydv1.ListEndpointsResponse{Endpoints: rows})
+}
+
+// endpointRow returns the cells of an endpoint. It may change the name and status in e.
+func endpointRow(e *overlaydv1.Endpoint, nodeDown bool) []string {
+	if e.Host {
+		e.Name = "(host)" // not a valid endpoint name, so it cannot collide
+	}
+	if nodeDown {
+		e.Status = "node-down"
+	}
+	return []string{
+		e.Id, e.Network, cmp.Or(e.Name, e.Container), strings.Join(e.Ips, ","), e.Mac, e.Node,
+		capital(e.Status), interfaceText(e), strings.Join(e.Published, ","), allowed(e),
+	}
 }
 
 func (a *app) endpointInspectCommand() *cobra.Command {

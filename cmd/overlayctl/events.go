@@ -258,44 +258,25 @@ func (seen eventsSeen) news(res *overlaydv1.ListEventsResponse) (out []*overlayd
 
 // followEvents polls until the command is interrupted. It outlasts a restart of the daemon, which is an event too.
 func (a *app) followEvents(cmd *cobra.Command, req *overlaydv1.ListEventsRequest) error {
-	// overlap is how far each request reaches back before the last complete answer. A change is noticed some seconds late.
-	const overlap = 5 * time.Minute
-	var (
-		ctx, seen = cmd.Context(), eventsSeen{}
-		table     *eventTable
-		gaps      string // what was last reported as missing
-		unwritten error
-	)
+	ctx := cmd.Context()
+	f := &eventFollower{app: a, req: req, seen: eventsSeen{}}
 	for first := true; ; first = false {
 		asked := a.now()
+		var writeErr error // ends the command, while a failed request is repeated
 		err := request(cmd, a, callTimeout, (*api.Client).ListEvents, req, func(res *overlaydv1.ListEventsResponse) error {
-			if a.output.data() {
-				unwritten = a.streamEvents(seen.news(res))
-			} else {
-				if table == nil {
-					table = a.newEventTable(req.Cluster, res.Events)
-					table.leaveRoom()
-				}
-				unwritten = table.print(seen.news(res))
-			}
-			if now := fmt.Sprint(res.Missing); now != gaps {
-				gaps = now
-				a.printGaps(res)
-			}
-			if since := asked.Add(-overlap); len(res.Missing) == 0 && since.After(req.Since.AsTime()) {
-				req.Since = timestamppb.New(since)
-			}
+			writeErr = f.printNew(res)
+			f.advance(res, asked)
 			return nil
 		})
 		switch {
 		case errors.Is(ctx.Err(), context.Canceled):
 			return nil
-		case unwritten != nil:
-			return unwritten
+		case writeErr != nil:
+			return writeErr
 		case err != nil && first:
 			return err
-		case err != nil && gaps != "daemon":
-			gaps = "daemon"
+		case err != nil && f.gaps != "daemon":
+			f.gaps = "daemon"
 			fmt.Fprintf(a.stderr, "overlayctl: %s; waiting for it\n", api.Message(err))
 		}
 		every := time.Second
@@ -305,6 +286,40 @@ func (a *app) followEvents(cmd *cobra.Command, req *overlaydv1.ListEventsRequest
 		if !loop.Sleep(ctx, every) {
 			return nil
 		}
+	}
+}
+
+// eventFollower holds what followEvents remembers between its requests.
+type eventFollower struct {
+	app   *app
+	req   *overlaydv1.ListEventsRequest
+	seen  eventsSeen
+	table *eventTable // nil before the first response
+	gaps  string      // what was last reported as missing
+}
+
+// printNew prints the events that no earlier response had.
+func (f *eventFollower) printNew(res *overlaydv1.ListEventsResponse) error {
+	if f.app.output.data() {
+		return f.app.streamEvents(f.seen.news(res))
+	}
+	if f.table == nil {
+		f.table = f.app.newEventTable(f.req.Cluster, res.Events)
+		f.table.leaveRoom()
+	}
+	return f.table.print(f.seen.news(res))
+}
+
+// advance reports a change in the missing nodes. After a complete response, it moves the start of the next request forward.
+func (f *eventFollower) advance(res *overlaydv1.ListEventsResponse, asked time.Time) {
+	// Requests overlap, because a daemon notices a change some seconds late.
+	const overlap = 5 * time.Minute
+	if gaps := fmt.Sprint(res.Missing); gaps != f.gaps {
+		f.gaps = gaps
+		f.app.printGaps(res)
+	}
+	if since := asked.Add(-overlap); len(res.Missing) == 0 && since.After(f.req.Since.AsTime()) {
+		f.req.Since = timestamppb.New(since)
 	}
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -76,31 +77,7 @@ the command line is wrong.`,
 		},
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			show := func(res *overlaydv1.ExplainResponse) error {
-				err := orData(a, func(res *overlaydv1.ExplainResponse) error { return a.printExplanation(req, res) })(res)
-				if err == nil && res.Outcome != api.OutcomePasses {
-					return errLoss
-				}
-				return err
-			}
-			socket, local := strings.CutPrefix(a.getenv("DOCKER_HOST"), "unix://")
-			o.Docker = socket
-			if !local {
-				o.Docker = "/var/run/docker.sock"
-			}
-			if !alone {
-				err := request(cmd, a, callTimeout, (*api.Client).Explain, req, show)
-				if _, absent := errors.AsType[*api.DialError](err); (!absent || a.daemonExpected()) && !(foreign(err) && standalone.Knows(cmd.Context(), req.From, o)) {
-					return err
-				}
-			}
-			req.Send, o.Notice = true, func(text string) { fmt.Fprintln(a.stderr, text) }
-			res, err := standalone.Explain(cmd.Context(), req, o)
-			if err != nil {
-				return err
-			}
-			printable.Encodable(res)
-			return show(res)
+			return a.explain(cmd, req, o, alone)
 		},
 	}
 	cmd.Flags().BoolVar(&req.Send, "send", false, "send a real packet from FROM, and report where it was seen and whether it got a reply")
@@ -111,10 +88,56 @@ the command line is wrong.`,
 	return cmd
 }
 
+// explain asks the daemon, or traces the connection itself if alone is set or the daemon cannot.
+func (a *app) explain(cmd *cobra.Command, req *overlaydv1.ExplainRequest, o standalone.Options, alone bool) error {
+	show := func(res *overlaydv1.ExplainResponse) error {
+		err := orData(a, func(res *overlaydv1.ExplainResponse) error { return a.printExplanation(req, res) })(res)
+		if err == nil && res.Outcome != api.OutcomePasses {
+			return errLoss
+		}
+		return err
+	}
+	socket, local := strings.CutPrefix(a.getenv("DOCKER_HOST"), "unix://")
+	o.Docker = socket
+	if !local {
+		o.Docker = "/var/run/docker.sock"
+	}
+	if !alone {
+		err := request(cmd, a, callTimeout, (*api.Client).Explain, req, show)
+		if !a.fallsBackToStandalone(cmd.Context(), err, req.From, o) {
+			return err
+		}
+	}
+	req.Send, o.Notice = true, func(text string) { fmt.Fprintln(a.stderr, text) }
+	res, err := standalone.Explain(cmd.Context(), req, o)
+	if err != nil {
+		return err
+	}
+	printable.Encodable(res)
+	return show(res)
+}
+
+// fallsBackToStandalone reports whether explain continues without the daemon, after its request has returned err.
+func (a *app) fallsBackToStandalone(ctx context.Context, err error, from string, o standalone.Options) bool {
+	_, unreachable := errors.AsType[*api.DialError](err)
+	if unreachable && !a.daemonExpected() {
+		return true
+	}
+	return foreign(err) && standalone.Knows(ctx, from, o)
+}
+
 // foreign reports whether the daemon has refused a request because FROM is none of its endpoints.
 func foreign(err error) bool {
 	kind, field := api.Info(err)
-	return kind == api.NotMember || kind == api.NotFound && field == "from" || kind == api.Invalid && field == "send"
+	switch kind {
+	case api.NotMember:
+		return true
+	case api.NotFound:
+		return field == "from"
+	case api.Invalid:
+		return field == "send"
+	}
+	return false
 }
 
 // explainArguments reads FROM, TO, and a port that is part of TO or follows it.

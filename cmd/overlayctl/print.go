@@ -102,25 +102,7 @@ func (t *table) flush() error {
 	t.begun = true
 	var out strings.Builder
 	for n, row := range t.rows {
-		var line strings.Builder
-		for i, c := range row {
-			if t.hidden[i] {
-				continue
-			}
-			pad := strings.Repeat(" ", t.widths[i]-utf8.RuneCountInString(c))
-			if t.colors {
-				c = paint(c)
-			}
-			if line.Len() > 0 {
-				line.WriteString(columnGap)
-			}
-			if t.columns[i].right {
-				line.WriteString(pad + c)
-			} else {
-				line.WriteString(c + pad)
-			}
-		}
-		out.WriteString(strings.TrimRight(line.String(), " ") + "\n")
+		out.WriteString(t.formatRow(row) + "\n")
 		for _, note := range t.notes[n] {
 			fold(&out, noteIndent, noteIndent+"  ", note, t.most)
 		}
@@ -128,6 +110,29 @@ func (t *table) flush() error {
 	t.rows, t.notes = nil, make(map[int][]string)
 	_, err := io.WriteString(printable.Raw(t.w), out.String()) // add and fold have escaped the text
 	return err
+}
+
+// formatRow aligns the visible cells of a row.
+func (t *table) formatRow(row []string) string {
+	var line strings.Builder
+	for i, c := range row {
+		if t.hidden[i] {
+			continue
+		}
+		pad := strings.Repeat(" ", t.widths[i]-utf8.RuneCountInString(c))
+		if t.colors {
+			c = paint(c)
+		}
+		if line.Len() > 0 {
+			line.WriteString(columnGap)
+		}
+		if t.columns[i].right {
+			line.WriteString(pad + c)
+		} else {
+			line.WriteString(c + pad)
+		}
+	}
+	return strings.TrimRight(line.String(), " ")
 }
 
 // count formats n with thousands separators.

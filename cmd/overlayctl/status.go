@@ -56,11 +56,10 @@ func (a *app) status(ctx context.Context, c *api.Client) error {
 	}
 	slow := field{"slowPath", slowPathSummary(networks.Networks, peers.Peers)}
 	// If the cluster query failed, print the local status first and then return the error.
-	switch {
-	case !a.output.data():
-	case cluster == nil:
-		return cmp.Or(a.printWith(res, field{"diagnosis", diagnosis}, slow), clusterErr)
-	default:
+	if a.output.data() {
+		if cluster == nil {
+			return cmp.Or(a.printWith(res, field{"diagnosis", diagnosis}, slow), clusterErr)
+		}
 		return a.printWith(res, field{"cluster", cluster.GetStatus()}, field{"diagnosis", diagnosis}, slow)
 	}
 
@@ -72,44 +71,9 @@ func (a *app) status(ctx context.Context, c *api.Client) error {
 		p.add("cluster", "none: overlayctl init creates one, overlayctl join enters one")
 	}
 	describeCluster(p, cluster.GetStatus())
-	p.add("underlay", "%s, UDP port %d", cmp.Or(strings.Join(u.GetAddresses(), ", "), "no address yet"), u.GetPort())
-	if allowed := u.GetAllowed(); allowed.GetOrigin() != "" {
-		p.add("allowed", "%s", allowedText(allowed))
-	}
-	p.add("datagrams", "%s received, %s sent", count(u.GetDatagramsIn()), count(u.GetDatagramsOut()))
-	// Received datagrams include probes and probe replies, but sent datagrams do not. Only the frame counts are
-	// comparable.
-	var in, out uint64
+	describeUnderlay(p, u, networks.Networks)
 	for _, n := range networks.Networks {
-		in += n.GetCounters().GetUnderlayIn().GetFrames()
-		out += n.GetCounters().GetUnderlayOut().GetFrames()
-	}
-	p.add("frames", "%s received from peers, %s sent to them", count(in), count(out))
-	if n := u.GetReceiveOverflow(); n > 0 {
-		p.add("", "%s lost because the receive buffer was full", count(n))
-	}
-	var dropped uint64
-	for _, n := range u.GetDropsByReason() {
-		dropped += n
-	}
-	for _, n := range networks.Networks {
-		fixed := ""
-		if !n.MtuDerived {
-			fixed = " (fixed)"
-		}
-		encrypted := ""
-		if n.Encrypted {
-			encrypted = "encrypted, "
-		}
-		p.add("network", "%s: %sVNI %d, device %s, MTU %d%s, %s, %s", n.Name, encrypted, n.Vni, n.Device, n.Mtu, fixed,
-			plural(uint64(len(n.Peers)), "peer"), a.label(fdbEntries(n.FdbEntries), plural(n.FdbEntries, "station")))
-		if n.TapOverflow > 0 {
-			p.add("", "%s lost because the queue of %s was full", plural(n.TapOverflow, "frame"), n.Device)
-		}
-		if n.Healed > 0 {
-			p.add("", "%s repaired that something else had changed: see the log", plural(n.Healed, a.label("setting", "thing")))
-		}
-		dropped += n.GetCounters().GetFramesDropped()
+		a.describeLocalNetwork(p, n)
 	}
 	if t := st.GetConnectionTracking(); t != nil {
 		p.add("conntrack", "%s tracked by the host, of at most %s", count(t.Entries), count(t.Limit))
@@ -121,34 +85,91 @@ func (a *app) status(ctx context.Context, c *api.Client) error {
 		}
 	}
 	describePeers(p, peers.Peers)
+	describeDropped(p, u, networks.Networks)
+	a.describeFeatures(p, st.GetFeatures())
+	a.describeProblems(p, diagnosis)
+	return cmp.Or(p.print(a.stdout, a.width), clusterErr)
+}
+
+func describeUnderlay(p *paragraph, u *overlaydv1.Underlay, networks []*overlaydv1.Network) {
+	p.add("underlay", "%s, UDP port %d", cmp.Or(strings.Join(u.GetAddresses(), ", "), "no address yet"), u.GetPort())
+	if allowed := u.GetAllowed(); allowed.GetOrigin() != "" {
+		p.add("allowed", "%s", allowedText(allowed))
+	}
+	p.add("datagrams", "%s received, %s sent", count(u.GetDatagramsIn()), count(u.GetDatagramsOut()))
+	// Received datagrams include probes and probe replies, but sent datagrams do not. Only the frame counts are
+	// comparable.
+	var in, out uint64
+	for _, n := range networks {
+		in += n.GetCounters().GetUnderlayIn().GetFrames()
+		out += n.GetCounters().GetUnderlayOut().GetFrames()
+	}
+	p.add("frames", "%s received from peers, %s sent to them", count(in), count(out))
+	if n := u.GetReceiveOverflow(); n > 0 {
+		p.add("", "%s lost because the receive buffer was full", count(n))
+	}
+}
+
+func (a *app) describeLocalNetwork(p *paragraph, n *overlaydv1.Network) {
+	fixed := ""
+	if !n.MtuDerived {
+		fixed = " (fixed)"
+	}
+	encrypted := ""
+	if n.Encrypted {
+		encrypted = "encrypted, "
+	}
+	p.add("network", "%s: %sVNI %d, device %s, MTU %d%s, %s, %s", n.Name, encrypted, n.Vni, n.Device, n.Mtu, fixed,
+		plural(uint64(len(n.Peers)), "peer"), a.label(fdbEntries(n.FdbEntries), plural(n.FdbEntries, "station")))
+	if n.TapOverflow > 0 {
+		p.add("", "%s lost because the queue of %s was full", plural(n.TapOverflow, "frame"), n.Device)
+	}
+	if n.Healed > 0 {
+		p.add("", "%s repaired that something else had changed: see the log", plural(n.Healed, a.label("setting", "thing")))
+	}
+}
+
+func describeDropped(p *paragraph, u *overlaydv1.Underlay, networks []*overlaydv1.Network) {
+	var dropped uint64
+	for _, n := range u.GetDropsByReason() {
+		dropped += n
+	}
+	for _, n := range networks {
+		dropped += n.GetCounters().GetFramesDropped()
+	}
 	if dropped == 0 {
 		p.add("dropped", "nothing")
 	} else {
 		p.add("dropped", "%s: overlayctl drops says why", plural(dropped, "frame"))
 	}
+}
+
+func (a *app) describeFeatures(p *paragraph, features []*overlaydv1.Feature) {
 	on := 0
-	for _, f := range st.GetFeatures() {
+	for _, f := range features {
 		if f.On {
 			on++
 		}
 	}
-	if all := len(st.GetFeatures()); on == all && all > 0 {
+	if all := len(features); on == all && all > 0 {
 		p.add("features", "all %d are on", all)
 	} else if all > 0 {
 		p.add("features", "%d of %d are on", on, all)
 	}
-	for _, f := range st.GetFeatures() {
+	for _, f := range features {
 		if !f.On {
 			p.add(a.label("disabled", "without"), "%s: %s", f.Name, f.Reason)
 		}
 	}
+}
+
+func (a *app) describeProblems(p *paragraph, diagnosis *overlaydv1.DiagnoseResponse) {
 	for _, f := range diagnosis.GetFindings() {
 		p.add(a.label("problems", "trouble"), "%s: %s", f.Weight, f.Problem)
 	}
 	if len(diagnosis.GetFindings()) > 0 {
 		p.add("", "%s", a.label("overlayctl doctor prints the fixes", "overlayctl doctor says what helps"))
 	}
-	return cmp.Or(p.print(a.stdout, a.width), clusterErr)
 }
 
 func fdbEntries(n uint64) string {

@@ -70,7 +70,13 @@ func (t *table) fit(most int) {
 			if c.spare == 0 || t.hidden[i] {
 				continue
 			}
-			if worst < 0 || blank(i) && !blank(worst) || blank(i) == blank(worst) && c.spare < t.columns[worst].spare {
+			if worst < 0 {
+				worst = i
+				continue
+			}
+			emptier := blank(i) && !blank(worst)
+			lessImportant := blank(i) == blank(worst) && c.spare < t.columns[worst].spare
+			if emptier || lessImportant {
 				worst = i
 			}
 		}
