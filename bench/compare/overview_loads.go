@@ -89,7 +89,10 @@ func overviewLoads(separate bool, congestion string) []loadSpec {
 func bulkLoad(flows int, separate bool) loadSpec {
 	l := loadSpec{kind: overlaydv1.BenchLoad_KIND_TCP, share: 1, flows: flows}
 	l.Name, l.About = fmt.Sprintf("tcp-%d", flows), fmt.Sprintf("TCP payload that the receiver acknowledges; flows: %d", flows)
-	headline := map[int]string{1: "TCP Gb/s", 4: "4 FLOWS"}[flows]
+	headline := "TCP Gb/s"
+	if flows > 1 {
+		headline = fmt.Sprintf("%d FLOWS", flows)
+	}
 	l.add(report.Metric{Name: throughput, Title: "Gb/s", Unit: "Gb/s", Better: report.More, Digits: 2, Headline: headline}, sample.gigabits)
 	l.add(report.Metric{Name: "retransmitted", Title: "RETRANSMITTED %", Unit: "%", Better: report.Less, Digits: 2}, sample.lostPercent)
 	machines := []struct{ suffix, title, headline string }{{"", "CPU s/GB", "CPU s/GB"}}
@@ -160,7 +163,11 @@ func sizeLoad(size int) loadSpec {
 	if size == 0 {
 		l.Name, l.About = "size-mtu", "UDP that fills the MTU of each contender, one datagram a system call"
 	}
-	l.add(report.Metric{Name: "received", Title: "k packets/s", Unit: "k/s", Better: report.More, Compared: true, Headline: map[int]string{64: "UDP kpps"}[size]}, sample.thousands)
+	headline := ""
+	if size == 64 {
+		headline = "UDP kpps"
+	}
+	l.add(report.Metric{Name: "received", Title: "k packets/s", Unit: "k/s", Better: report.More, Compared: true, Headline: headline}, sample.thousands)
 	l.add(report.Metric{Name: "goodput", Title: "Gb/s", Unit: "Gb/s", Better: report.More, Digits: 3}, func(s sample) float64 { return s.Rate * float64(s.load.Size) * 8 / 1e9 })
 	l.add(report.Metric{Name: lossMetric, Title: "LOST %", Unit: "%", Better: report.Less, Digits: 2}, sample.lostPercent)
 	l.add(report.Metric{Name: "size", Title: "BYTES", Unit: "bytes", Better: report.More}, func(s sample) float64 { return float64(s.load.Size) })

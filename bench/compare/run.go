@@ -151,15 +151,8 @@ func (p *plan) measure(ctx context.Context, a *labSet, r *report.Report) error {
 	}
 	b := idleLabs{labSet: a}
 	for round := 1; round <= p.Rounds; round++ {
-		for _, w := range p.workloads {
-			for _, s := range a.labs {
-				if !w.suits(&s.contender) {
-					continue
-				}
-				if err := p.turn(ctx, &b, r, round, &w, s); err != nil {
-					return err
-				}
-			}
+		if err := p.round(ctx, &b, r, round); err != nil {
+			return err
 		}
 	}
 	after, err := benchhost.ReadCPU()
@@ -180,6 +173,21 @@ func (p *plan) measure(ctx context.Context, a *labSet, r *report.Report) error {
 		r.Contenders = append(r.Contenders, entry)
 	}
 	return ctx.Err()
+}
+
+// round measures each workload with the contenders that it suits.
+func (p *plan) round(ctx context.Context, b *idleLabs, r *report.Report, round int) error {
+	for _, w := range p.workloads {
+		for _, s := range b.labSet.labs {
+			if !w.suits(&s.contender) {
+				continue
+			}
+			if err := p.turn(ctx, b, r, round, &w, s); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // turn takes and records one measurement. An error aborts the run.

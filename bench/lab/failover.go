@@ -58,7 +58,9 @@ func (d *demo) failover(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.check(serr == nil && said.Sent > 0 && said.Received == said.Sent && said.Corrupt == 0 && said.Duplicate == 0,
+	allArrived := said.Sent > 0 && said.Received == said.Sent
+	intact := said.Corrupt == 0 && said.Duplicate == 0
+	d.check(serr == nil && allArrived && intact,
 		fmt.Sprintf("nothing lost, damaged or duplicated from %s to %s in these %.0f s", from.Name(), to.Name(), said.SendTime.Seconds()),
 		fmt.Sprintf("%s of %s datagrams arrive, %d damaged, %d duplicated%s", grouped(said.Received), grouped(said.Sent), said.Corrupt, said.Duplicate, because(serr)))
 	return nil

@@ -108,40 +108,24 @@ func (d *demo) showMTU(views []*view) {
 	var wrong strings.Builder
 	for _, v := range views {
 		for _, n := range v.networks {
-			size := fmt.Sprint(n.Mtu)
-			if !n.MtuDerived {
-				size += " (set)"
-			}
-			first := []string{v.host.Name(), n.Name, size}
-			alike := make(map[string][]string) // peers grouped by identical rows
-			var order []string
-			for _, p := range v.peers {
-				if !slices.Contains(p.Networks, n.Name) {
-					continue
-				}
-				paths++
+			peers := v.peersOf(n)
+			addMTURows(&table, v.host.Name(), n, peers)
+			paths += len(peers)
+			for _, p := range peers {
 				if n.Mtu <= p.OverlayMtu || !n.MtuDerived {
 					fit++
-				} else {
-					fmt.Fprintf(&wrong, "; %d of %s on %s, but %d towards %s", n.Mtu, n.Name, v.host.Name(), p.OverlayMtu, p.Address)
+					continue
 				}
-				key := fmt.Sprint(p.UnderlayMtu, p.PathMtu, p.Overhead, p.OverlayMtu)
-				if alike[key] == nil {
-					order = append(order, key)
-				}
-				alike[key] = append(alike[key], p.Address)
-			}
-			for _, key := range order {
-				peers := alike[key][0]
-				if more := len(alike[key]) - 1; more > 0 {
-					peers += fmt.Sprintf(" and %d more", more)
-				}
-				table.Add(slices.Concat(first, []string{peers}, strings.Fields(key))...)
-				first = []string{"", "", ""}
+				fmt.Fprintf(&wrong, "; %d of %s on %s, but %d towards %s", n.Mtu, n.Name, v.host.Name(), p.OverlayMtu, p.Address)
 			}
 		}
 	}
 	d.Table(table)
+	d.showPeerProblems(views)
+	d.check(fit == paths, fmt.Sprintf("MTUs that fit on all %d paths", paths), fmt.Sprintf("%d that fit%s", fit, wrong.String()))
+}
+
+func (d *demo) showPeerProblems(views []*view) {
 	for _, v := range views {
 		for _, p := range v.peers {
 			// Not a failure: the problem may predate the peer's start, and the traffic has proven the path.
@@ -150,7 +134,49 @@ func (d *demo) showMTU(views []*view) {
 			}
 		}
 	}
-	d.check(fit == paths, fmt.Sprintf("MTUs that fit on all %d paths", paths), fmt.Sprintf("%d that fit%s", fit, wrong.String()))
+}
+
+// peersOf returns the host's peers on a network.
+func (v *view) peersOf(n *overlaydv1.Network) []*overlaydv1.Peer {
+	return slices.DeleteFunc(slices.Clone(v.peers), func(p *overlaydv1.Peer) bool { return !slices.Contains(p.Networks, n.Name) })
+}
+
+// rowGroups collects the names that have identical rows, so that a table shows those rows once.
+type rowGroups struct {
+	order []string            // the distinct rows, as they first appeared
+	names map[string][]string // by rows
+}
+
+func (g *rowGroups) add(rows, name string) {
+	if g.names == nil {
+		g.names = make(map[string][]string)
+	}
+	if g.names[rows] == nil {
+		g.order = append(g.order, rows)
+	}
+	g.names[rows] = append(g.names[rows], name)
+}
+
+// addMTURows adds the paths of one network on one host. Peers with the same sizes share a row.
+func addMTURows(table *page.Rows, host string, n *overlaydv1.Network, peers []*overlaydv1.Peer) {
+	var groups rowGroups
+	for _, p := range peers {
+		groups.add(fmt.Sprint(p.UnderlayMtu, p.PathMtu, p.Overhead, p.OverlayMtu), p.Address)
+	}
+	size := fmt.Sprint(n.Mtu)
+	if !n.MtuDerived {
+		size += " (set)"
+	}
+	first := []string{host, n.Name, size}
+	for _, sizes := range groups.order {
+		addresses := groups.names[sizes]
+		label := addresses[0]
+		if more := len(addresses) - 1; more > 0 {
+			label += fmt.Sprintf(" and %d more", more)
+		}
+		table.Add(slices.Concat(first, []string{label}, strings.Fields(sizes))...)
+		first = []string{"", "", ""}
+	}
 }
 
 func (d *demo) showFDB(views []*view) error {
@@ -166,37 +192,47 @@ func (d *demo) showFDB(views []*view) error {
 		if err != nil {
 			return err
 		}
-		hosts := make(map[string][]string) // hosts grouped by identical FDBs
-		var order []string
+		var hosts rowGroups
 		for _, v := range views {
 			if !slices.ContainsFunc(v.networks, func(n *overlaydv1.Network) bool { return n.Name == name }) {
 				continue
 			}
 			entries, known := v.entries(name, owners)
-			for _, o := range owners {
-				if o.Host != v.host {
-					expected++
-					if known[o.Name()] {
-						found++
-					}
-				}
-			}
-			if hosts[entries] == nil {
-				order = append(order, entries)
-			}
-			hosts[entries] = append(hosts[entries], v.host.Name())
+			remote, present := v.countRemote(owners, known)
+			expected += remote
+			found += present
+			hosts.add(entries, v.host.Name())
 		}
-		for _, entries := range order {
-			first := []string{strings.Join(hosts[entries], " "), name}
-			for line := range strings.Lines(entries) {
-				table.Add(append(first, strings.Split(strings.TrimSuffix(line, "\n"), "\t")...)...)
-				first = []string{"", ""}
-			}
-		}
+		addFDBRows(&table, name, hosts)
 	}
 	d.Table(table)
 	d.check(found == expected, fmt.Sprintf("%d entries for remote MAC addresses", expected), fmt.Sprint(found))
 	return nil
+}
+
+// countRemote returns how many owners of MAC addresses are on other hosts, and how many of those are known.
+func (v *view) countRemote(owners map[string]testbed.Station, known map[string]bool) (remote, present int) {
+	for _, o := range owners {
+		if o.Host == v.host {
+			continue
+		}
+		remote++
+		if known[o.Name()] {
+			present++
+		}
+	}
+	return remote, present
+}
+
+// addFDBRows adds the entries of one network. Hosts with the same FDB share their rows.
+func addFDBRows(table *page.Rows, network string, hosts rowGroups) {
+	for _, entries := range hosts.order {
+		first := []string{strings.Join(hosts.names[entries], " "), network}
+		for line := range strings.Lines(entries) {
+			table.Add(append(first, strings.Split(strings.TrimSuffix(line, "\n"), "\t")...)...)
+			first = []string{"", ""}
+		}
+	}
 }
 
 // networksOf lists the names of the networks that any host has.
@@ -212,16 +248,16 @@ func networksOf(views []*view) []string {
 	return names
 }
 
-// entries returns the FDB as tab-separated lines, and the set of stations in it.
+// entries returns the FDB as tab-separated lines, and the names of the hosts and containers in it.
 func (v *view) entries(network string, owners map[string]testbed.Station) (lines string, known map[string]bool) {
 	var out strings.Builder
 	known = make(map[string]bool)
 	for _, e := range v.fdb[network] {
-		station, ok := owners[e.Mac]
+		endpoint, ok := owners[e.Mac]
 		if !ok {
 			continue // the host's local DNS server
 		}
-		owner := station.Name()
+		owner := endpoint.Name()
 		known[owner] = true
 		age := fmt.Sprintf("%.0f s", e.Age.AsDuration().Seconds())
 		if e.Static {

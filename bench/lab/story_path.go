@@ -116,7 +116,11 @@ func (d *demo) datagrams(ctx context.Context, n *testbed.NetworkSpec, from, to t
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
-			d.check(err == nil, fmt.Sprintf("a packet of %d bytes with DF set to arrive in %s", fits, b.Name()), map[bool]string{true: "it"}[err == nil]+strings.TrimPrefix(because(err), ": "))
+			got := "it"
+			if err != nil {
+				got = strings.TrimPrefix(because(err), ": ")
+			}
+			d.check(err == nil, fmt.Sprintf("a packet of %d bytes with DF set to arrive in %s", fits, b.Name()), got)
 			r, err := load.UDP(ctx, load.UDPConfig{From: a, To: b, Address: b.In(subnet), Size: bigSize, Rate: bigRate, Count: bigCount})
 			if ctx.Err() != nil {
 				return ctx.Err()

@@ -93,7 +93,9 @@ func measure(ctx context.Context, c RoundTripConfig, fd int) (times []time.Durat
 			lost = 0
 		}
 		if i >= c.Warmup {
-			if c.Count > 0 && i-c.Warmup >= c.Count || c.Count == 0 && i > c.Warmup && time.Since(begin) >= c.Duration {
+			countReached := c.Count > 0 && i-c.Warmup >= c.Count
+			timeIsUp := c.Count == 0 && i > c.Warmup && time.Since(begin) >= c.Duration
+			if countReached || timeIsUp {
 				break
 			}
 		}

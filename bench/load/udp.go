@@ -200,26 +200,14 @@ func (s *stream) send(ctx context.Context, fds []int) error {
 		s.sent.Store(int64(s.result.Sent))
 	}()
 	for seq, first := uint64(0), true; ; first = false {
-		if err := ctx.Err(); err != nil {
+		if err := s.pace(ctx, start, seq); err != nil {
 			return err
 		}
-		if c.Rate > 0 {
-			due := start.Add(time.Duration(float64(seq) / c.Rate * float64(time.Second)))
-			if err := pause(ctx, time.Until(due)); err != nil {
-				return err
-			}
-		}
-		n := step
-		if c.Count > 0 {
-			n = int(min(uint64(n), uint64(c.Count)-seq))
-		} else if !first && time.Since(start) >= c.Duration { // a stream that sent nothing would show no loss
-			n = 0
-		}
-		if n == 0 {
+		// The first batch is always sent, because a stream that sent nothing would show no loss.
+		timeIsUp := c.Count <= 0 && !first && time.Since(start) >= c.Duration
+		n := s.batchSize(seq, step)
+		if timeIsUp || n == 0 {
 			return nil
-		}
-		if c.Flows > 1 {
-			n = int(min(uint64(n), turn-seq%turn))
 		}
 		for i := range n {
 			buf := b.bufs[i]
@@ -243,9 +231,33 @@ func (s *stream) send(ctx context.Context, fds []int) error {
 	}
 }
 
+// pace waits until the rate limit allows the datagram with this sequence number. It returns an error if ctx has ended.
+func (s *stream) pace(ctx context.Context, start time.Time, seq uint64) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	if s.config.Rate > 0 {
+		due := start.Add(time.Duration(float64(seq) / s.config.Rate * float64(time.Second)))
+		return pause(ctx, time.Until(due))
+	}
+	return nil
+}
+
+// batchSize returns how many datagrams to send from seq on. A batch stays within the configured count and within one flow.
+func (s *stream) batchSize(seq uint64, limit int) int {
+	n := uint64(limit)
+	if s.config.Count > 0 {
+		n = min(n, uint64(s.config.Count)-seq)
+	}
+	if s.config.Flows > 1 {
+		n = min(n, turn-seq%turn)
+	}
+	return int(n)
+}
+
 // receive counts the datagrams that take reads into b, until all have arrived or the drain time expires.
 func (s *stream) receive(ctx context.Context, b *batch, take func() (int, error)) error {
-	var first, last time.Time
+	var first time.Time // of the first datagram
 	quiet := time.Now() // time of the last activity
 	for {
 		// Time out only after an empty read that began past the deadline. On a busy machine, this thread may be
@@ -259,38 +271,18 @@ func (s *stream) receive(ctx context.Context, b *batch, take func() (int, error)
 		if err != nil {
 			n = 0
 		}
-		for i := range n {
-			seq, ok := s.check(b.bufs[i][:b.msgs[i].len], b.msgs[i].hdr.Flags)
-			b.msgs[i].hdr.Flags = 0
-			switch {
-			case !ok:
-				s.result.Corrupt++
-				continue
-			case s.mark(seq):
-				s.result.Duplicate++
-				continue
-			}
-			highest := &s.highest[s.flow(seq)]
-			s.result.Received++
-			if seq < *highest {
-				s.result.Reordered++
-			}
-			*highest = max(*highest, seq)
-		}
 		if n > 0 {
+			s.countReceived(b, n)
 			if first.IsZero() {
 				first = now
 			}
-			last = now
-			s.result.Elapsed = last.Sub(first)
+			s.result.Elapsed = now.Sub(first)
 		}
 		if sent := s.sent.Load(); sent >= 0 && s.result.Received >= uint64(sent) {
 			return nil
 		}
-		if sending {
-			if err := ctx.Err(); err != nil {
-				return err
-			}
+		if sending && ctx.Err() != nil {
+			return ctx.Err()
 		}
 		switch {
 		case sending || n > 0:
@@ -298,6 +290,28 @@ func (s *stream) receive(ctx context.Context, b *batch, take func() (int, error)
 		case began.Sub(quiet) >= s.config.Drain:
 			return nil
 		}
+	}
+}
+
+// countReceived adds the first n datagrams of b to the result.
+func (s *stream) countReceived(b *batch, n int) {
+	for i := range n {
+		seq, ok := s.check(b.bufs[i][:b.msgs[i].len], b.msgs[i].hdr.Flags)
+		b.msgs[i].hdr.Flags = 0
+		switch {
+		case !ok:
+			s.result.Corrupt++
+			continue
+		case s.mark(seq):
+			s.result.Duplicate++
+			continue
+		}
+		highest := &s.highest[s.flow(seq)]
+		s.result.Received++
+		if seq < *highest {
+			s.result.Reordered++
+		}
+		*highest = max(*highest, seq)
 	}
 }
 

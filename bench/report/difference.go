@@ -83,13 +83,8 @@ func (r *Report) compare(old *Report) (*comparison, error) {
 				if !m.Compared || a == nil || b == nil {
 					continue
 				}
-				v, change, spread := judge(&m, a, b), "-", "-"
-				if bound, known := noise(a, b); a.Median != 0 {
-					change = fmt.Sprintf("%+.0f %%", 100*(b.Median/a.Median-1))
-					if known {
-						spread = fmt.Sprintf("%.0f %%", 100*bound/a.Median)
-					}
-				}
+				v := judge(&m, a, b)
+				change, spread := changeAndNoise(a, b)
 				count[v]++
 				c.Rows = append(c.Rows, row{w.Name + ", " + m.Title + ", " + e.Name, a.median(), b.median(), change, spread, v})
 			}
@@ -103,6 +98,19 @@ func (r *Report) compare(old *Report) (*comparison, error) {
 		c.Verdict += fmt.Sprintf(" %d have too few rounds to tell: use --rounds 3 or more.", n)
 	}
 	return c, nil
+}
+
+// changeAndNoise formats the change from a to b and its noise, in percent of a. What is unknown is a dash.
+func changeAndNoise(a, b *Result) (change, spread string) {
+	if a.Median == 0 {
+		return "-", "-"
+	}
+	change = fmt.Sprintf("%+.0f %%", 100*(b.Median/a.Median-1))
+	bound, known := noise(a, b)
+	if !known {
+		return change, "-"
+	}
+	return change, fmt.Sprintf("%.0f %%", 100*bound/a.Median)
 }
 
 // PrintComparison writes how r differs from an older run, and which differences exceed the noise.

@@ -111,28 +111,59 @@ func curves(title, xTitle string, ticks []tick, all []curve) *plot {
 	if len(ticks) < 2 || !(low[0] < high[0]) {
 		return nil
 	}
-	p, bottom, top := newPlot(title), math.Log10(low[1])-0.2, math.Log10(high[1])+0.2
-	x := func(v float64) float64 { return curveLeft + (v-low[0])/(high[0]-low[0])*(curveRight-curveLeft) }
-	y := func(v float64) float64 { return plotTop + (top-math.Log10(v))/(top-bottom)*curveArea }
-	for decade := int(math.Floor(bottom)); float64(decade) <= top; decade++ {
-		for _, step := range []float64{1, 2, 5} {
-			if v := step * math.Pow10(decade); y(v) >= plotTop && y(v) <= plotTop+curveArea && (step == 1 || top-bottom < 4) {
-				p.printf(`<path d="M%d %.1fH%d" stroke="currentColor" opacity=".15"/>`+"\n", curveLeft, y(v), curveRight)
-				p.text(curveLeft-6, int(y(v))+4, `text-anchor="end"`, number(v, max(0, -decade)))
+	a := axes{left: low[0], right: high[0], bottom: math.Log10(low[1]) - 0.2, top: math.Log10(high[1]) + 0.2}
+	p := newPlot(title)
+	p.drawGrid(a)
+	p.drawXAxis(a, xTitle, ticks)
+	p.drawCurves(a, all)
+	return p
+}
+
+// axes maps values to pixels.
+type axes struct {
+	left, right float64 // the range of x
+	bottom, top float64 // the range of log10(y)
+}
+
+func (a axes) x(v float64) float64 {
+	return curveLeft + (v-a.left)/(a.right-a.left)*(curveRight-curveLeft)
+}
+
+func (a axes) y(v float64) float64 { return plotTop + (a.top-math.Log10(v))/(a.top-a.bottom)*curveArea }
+
+// drawGrid draws a labelled line at each power of ten. A short axis also gets lines at 2 and 5 times those.
+func (p *plot) drawGrid(a axes) {
+	steps := []float64{1}
+	if a.top-a.bottom < 4 {
+		steps = []float64{1, 2, 5}
+	}
+	for decade := int(math.Floor(a.bottom)); float64(decade) <= a.top; decade++ {
+		for _, step := range steps {
+			v := step * math.Pow10(decade)
+			if y := a.y(v); y >= plotTop && y <= plotTop+curveArea {
+				p.printf(`<path d="M%d %.1fH%d" stroke="currentColor" opacity=".15"/>`+"\n", curveLeft, y, curveRight)
+				p.text(curveLeft-6, int(y)+4, `text-anchor="end"`, number(v, max(0, -decade)))
 			}
 		}
 	}
+}
+
+func (p *plot) drawXAxis(a axes, xTitle string, ticks []tick) {
 	p.y += curveArea + 16
 	last := math.Inf(-1)
 	slices.SortFunc(ticks, func(a, b tick) int { return cmp.Compare(a.at, b.at) })
 	for _, t := range ticks {
-		if x(t.at)-last >= 30 { // or the labels would overlap
-			last = x(t.at)
+		if a.x(t.at)-last >= 30 { // or the labels would overlap
+			last = a.x(t.at)
 			p.text(int(last), p.y, `text-anchor="middle"`, t.label)
 		}
 	}
 	p.y += 16
 	p.text((curveLeft+curveRight)/2, p.y, `text-anchor="middle"`, xTitle)
+}
+
+// drawCurves draws the curves and their legend.
+func (p *plot) drawCurves(a axes, all []curve) {
 	legend := plotWidth
 	for _, c := range all {
 		if len(c.points) == 0 {
@@ -140,7 +171,7 @@ func curves(title, xTitle string, ticks []tick, all []curve) *plot {
 		}
 		p.printf(`<polyline fill="none" stroke-width="2" %s points="`, c.style)
 		for _, v := range c.points {
-			p.printf("%.1f,%.1f ", x(v[0]), y(v[1]))
+			p.printf("%.1f,%.1f ", a.x(v[0]), a.y(v[1]))
 		}
 		width := 34 + 7*len(c.name)
 		if legend+width > plotWidth {
@@ -151,7 +182,6 @@ func curves(title, xTitle string, ticks []tick, all []curve) *plot {
 		legend += width
 	}
 	p.y += 8
-	return p
 }
 
 // contenderCurves returns an empty curve for each contender.

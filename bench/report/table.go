@@ -260,16 +260,20 @@ func (p *printer) wires(r *Report) {
 		width = max(width, len(w.Name))
 	}
 	for _, w := range r.Environment.Wires {
-		on := make(map[bool][]string)
+		var on, off []string
 		for _, name := range slices.Sorted(maps.Keys(w.Offloads)) {
-			on[w.Offloads[name]] = append(on[w.Offloads[name]], name)
+			if w.Offloads[name] {
+				on = append(on, name)
+			} else {
+				off = append(off, name)
+			}
 		}
 		text := fmt.Sprintf("%s; MTU %d", w.About, w.MTU)
-		if len(on[true]) > 0 {
-			text += "; on: " + strings.Join(on[true], ", ")
+		if len(on) > 0 {
+			text += "; on: " + strings.Join(on, ", ")
 		}
-		if len(on[false]) > 0 {
-			text += "; off: " + strings.Join(on[false], ", ")
+		if len(off) > 0 {
+			text += "; off: " + strings.Join(off, ", ")
 		}
 		p.text(fmt.Sprintf("  %-*s  ", width, w.Name), text)
 	}

@@ -158,6 +158,27 @@ func (l *Lab) build(ctx context.Context) error {
 	if err := l.attach(createNamespace); err != nil {
 		return err
 	}
+	steps := slices.Concat(l.namespaceSteps(), l.underlaySteps(ctx), l.kernelVXLANSteps(ctx))
+	steps = append(steps, func() error { return l.startDaemons(ctx) })
+	if l.scenario.HasCluster() {
+		steps = append(steps, l.clusterSteps(ctx)...)
+	}
+	for _, step := range steps {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if err := step(); err != nil {
+			return err
+		}
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.state.Built = true
+	return writeState(l.claim.dir, l.state)
+}
+
+// namespaceSteps returns the steps that prepare the namespaces before they are joined.
+func (l *Lab) namespaceSteps() []func() error {
 	steps := []func() error{l.writeNames}
 	if l.router != nil {
 		steps = append(steps, func() error { return l.router.sysctl(routerSettings()) })
@@ -171,6 +192,11 @@ func (l *Lab) build(ctx context.Context) error {
 	for _, c := range l.containers {
 		steps = append(steps, func() error { return c.sysctl(hostSettings()) })
 	}
+	return steps
+}
+
+// underlaySteps returns the steps that join the hosts and wait for their links.
+func (l *Lab) underlaySteps(ctx context.Context) (steps []func() error) {
 	if l.scenario.Topology == Direct {
 		steps = append(steps, l.join)
 	} else {
@@ -191,6 +217,11 @@ func (l *Lab) build(ctx context.Context) error {
 			steps = append(steps, func() error { return l.router.awaitUp(ctx, h.name) })
 		}
 	}
+	return steps
+}
+
+// kernelVXLANSteps returns the steps that create the kernel's VXLAN devices.
+func (l *Lab) kernelVXLANSteps(ctx context.Context) (steps []func() error) {
 	for i := range l.scenario.Networks {
 		for _, h := range l.hosts {
 			if n := &l.scenario.Networks[i]; n.Members[h.name] == Kernel {
@@ -200,22 +231,7 @@ func (l *Lab) build(ctx context.Context) error {
 			}
 		}
 	}
-	steps = append(steps, func() error { return l.startDaemons(ctx) })
-	if l.scenario.HasCluster() {
-		steps = append(steps, l.clusterSteps(ctx)...)
-	}
-	for _, step := range steps {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		if err := step(); err != nil {
-			return err
-		}
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.state.Built = true
-	return writeState(l.claim.dir, l.state)
+	return steps
 }
 
 // startDaemons starts all overlayds at once and waits for them.

@@ -68,19 +68,8 @@ func (l *Lab) connect(h *Host) error {
 			return fmt.Errorf("put the link of %s on the bridge: %w", spec.Name, err)
 		}
 	}
-	if err := setOffloads(&h.Namespace, hostLink, spec.Offloads); err != nil {
+	if err := l.setLinkOffloads(h); err != nil {
 		return err
-	}
-	if err := setOffloads(l.router, spec.Name, spec.Offloads); err != nil {
-		return err
-	}
-	if spec.Card {
-		if err := errors.Join(
-			setOffloads(l.router, spec.Name, map[string]bool{"tso": false, "uso": false, "tunnel": false}),
-			setOffloads(&h.Namespace, hostLink, map[string]bool{"gro": true}),
-		); err != nil {
-			return err
-		}
 	}
 	if err := l.router.up(spec.Name); err != nil {
 		return err
@@ -89,26 +78,53 @@ func (l *Lab) connect(h *Host) error {
 		return err
 	}
 	for _, p := range spec.Underlay {
-		if err := h.addAddress(hostLink, p); err != nil {
+		if err := l.addUnderlayAddress(h, p); err != nil {
 			return err
 		}
-		link := spec.Name
-		if l.scenario.Topology == Bridged {
-			if !l.scenario.hasFloating() {
-				continue
-			}
-			link = bridgeName
+	}
+	return nil
+}
+
+// setLinkOffloads configures both ends of the veth between a host and the router.
+func (l *Lab) setLinkOffloads(h *Host) error {
+	spec := h.spec
+	if err := setOffloads(&h.Namespace, hostLink, spec.Offloads); err != nil {
+		return err
+	}
+	if err := setOffloads(l.router, spec.Name, spec.Offloads); err != nil {
+		return err
+	}
+	if !spec.Card {
+		return nil
+	}
+	// The router segments and the host coalesces, as with a network card.
+	return errors.Join(
+		setOffloads(l.router, spec.Name, map[string]bool{"tso": false, "uso": false, "tunnel": false}),
+		setOffloads(&h.Namespace, hostLink, map[string]bool{"gro": true}),
+	)
+}
+
+// addUnderlayAddress gives a host an address, and a default route if it needs the router.
+func (l *Lab) addUnderlayAddress(h *Host, p netip.Prefix) error {
+	if err := h.addAddress(hostLink, p); err != nil {
+		return err
+	}
+	link := h.spec.Name
+	if l.scenario.Topology == Bridged {
+		if !l.scenario.hasFloating() {
+			return nil
 		}
-		via, err := routerAddress(p)
-		if err != nil {
-			return err
-		}
-		if err := l.router.addAddress(link, via); err != nil && !errors.Is(err, unix.EEXIST) { // bridged hosts share this address
-			return err
-		}
-		if err := h.nl.RouteAdd(&netlink.Route{Gw: via.Addr().AsSlice()}); err != nil {
-			return fmt.Errorf("route %s by way of %v: %w", spec.Name, via.Addr(), err)
-		}
+		link = bridgeName
+	}
+	via, err := routerAddress(p)
+	if err != nil {
+		return err
+	}
+	if err := l.router.addAddress(link, via); err != nil && !errors.Is(err, unix.EEXIST) { // bridged hosts share this address
+		return err
+	}
+	if err := h.nl.RouteAdd(&netlink.Route{Gw: via.Addr().AsSlice()}); err != nil {
+		return fmt.Errorf("route %s by way of %v: %w", h.spec.Name, via.Addr(), err)
 	}
 	return nil
 }

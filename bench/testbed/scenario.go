@@ -212,9 +212,12 @@ func Load(nameOrPath string) (Scenario, error) {
 		if err != nil {
 			return Scenario{}, fmt.Errorf("read the scenario: %w", err)
 		}
-	} else if text, err = embedded.ReadFile(path.Join("scenarios", nameOrPath+".yaml")); err != nil {
-		return Scenario{}, fmt.Errorf("there is no scenario %q: choose one of %s, or give the path of a file",
-			nameOrPath, strings.Join(Names(), ", "))
+	} else {
+		text, err = embedded.ReadFile(path.Join("scenarios", nameOrPath+".yaml"))
+		if err != nil {
+			return Scenario{}, fmt.Errorf("there is no scenario %q: choose one of %s, or give the path of a file",
+				nameOrPath, strings.Join(Names(), ", "))
+		}
 	}
 	sc, err := Parse(text)
 	if err != nil {

@@ -3,7 +3,6 @@ package testbed
 import (
 	"errors"
 	"fmt"
-	"slices"
 )
 
 // Story selects a scripted demo instead of the default ping, TCP and UDP tests. It runs between the first and last host
@@ -28,36 +27,48 @@ const (
 
 // checkStory checks that the scenario meets the story's requirements.
 func (sc *Scenario) checkStory() error {
-	if sc.Story == "" {
+	switch sc.Story {
+	case "":
 		return nil
+	case SwarmMove:
+		return sc.checkSwarmMoveStory()
+	case Swarm:
+		return sc.checkSwarmStory()
+	case Narrow, Shrink, Live, Floating:
+		return sc.checkPathStory()
 	}
-	if sc.Story == SwarmMove {
-		if len(sc.Hosts) != 4 || len(sc.ClusterHosts()) != 3 || sc.Hosts[3].Cluster != "" || sc.Managers() != 1 || len(sc.Networks) > 0 {
-			return errors.New("story: give a manager, two workers and a host outside the cluster, in this order, and no networks")
-		}
-		return nil
+	return fmt.Errorf("story: %q is none of %s, %s, %s, %s, %s, %s", sc.Story, Narrow, Shrink, Live, Floating, Swarm, SwarmMove)
+}
+
+func (sc *Scenario) checkSwarmMoveStory() error {
+	managerAndTwoWorkers := len(sc.ClusterHosts()) == 3 && sc.Managers() == 1
+	lastIsOutside := len(sc.Hosts) == 4 && sc.Hosts[3].Cluster == ""
+	if !managerAndTwoWorkers || !lastIsOutside || len(sc.Networks) > 0 {
+		return errors.New("story: give a manager, two workers and a host outside the cluster, in this order, and no networks")
 	}
-	if sc.Story == Swarm {
-		if len(sc.ClusterHosts()) != len(sc.Hosts) || len(sc.Hosts) < 2 || sc.Router.MTU == 0 {
-			return errors.New("story: it needs at least two cluster hosts and a narrow hop between them: set cluster on each host, and router.mtu")
-		}
-		return nil
+	return nil
+}
+
+func (sc *Scenario) checkSwarmStory() error {
+	if len(sc.ClusterHosts()) != len(sc.Hosts) || len(sc.Hosts) < 2 || sc.Router.MTU == 0 {
+		return errors.New("story: it needs at least two cluster hosts and a narrow hop between them: set cluster on each host, and router.mtu")
 	}
+	return nil
+}
+
+// checkPathStory checks the stories about the path between the hosts of the first network.
+func (sc *Scenario) checkPathStory() error {
 	var floating, daemons int
-	if len(sc.Networks) > 0 {
-		for i := range sc.Hosts {
-			h := &sc.Hosts[i]
-			if h.Floating.IsValid() {
-				floating++
-			}
-			if n := &sc.Networks[0]; n.reaches(h) && n.Members[h.Name] != Kernel {
-				daemons++
-			}
+	for i := range sc.Hosts {
+		h := &sc.Hosts[i]
+		if h.Floating.IsValid() {
+			floating++
+		}
+		if len(sc.Networks) > 0 && sc.Networks[0].reaches(h) && sc.Networks[0].Members[h.Name] != Kernel {
+			daemons++
 		}
 	}
 	switch {
-	case !slices.Contains([]Story{Narrow, Shrink, Live, Floating}, sc.Story):
-		return fmt.Errorf("story: %q is none of %s, %s, %s, %s, %s, %s", sc.Story, Narrow, Shrink, Live, Floating, Swarm, SwarmMove)
 	case daemons < 2 || daemons != len(sc.Hosts):
 		return errors.New("story: it needs at least two hosts, and all hosts must be on the first network, with overlayd on each")
 	case sc.Story == Floating && floating < len(sc.Hosts):

@@ -108,11 +108,16 @@ func (sc *Scenario) completeHost(h *HostSpec) error {
 	case !slices.Contains([]string{"", "auto", "on", "off"}, h.Overlayd.Checksum):
 		return fmt.Errorf("overlayd.checksum: %q is none of auto, on, off", h.Overlayd.Checksum)
 	}
+	return sc.checkHostAddresses(h)
+}
+
+func (sc *Scenario) checkHostAddresses(h *HostSpec) error {
+	tooNarrowForIPv6 := h.MTU < 1280 || sc.Router.MTU != 0 && sc.Router.MTU < 1280
 	for _, p := range h.Underlay {
 		if !p.IsValid() || p.Addr().Is4In6() || p.Addr().Zone() != "" {
 			return fmt.Errorf("underlay: %s is not an address with a prefix length such as 192.0.2.1/24", p)
 		}
-		if p.Addr().Is6() && (h.MTU < 1280 || sc.Router.MTU != 0 && sc.Router.MTU < 1280) {
+		if p.Addr().Is6() && tooNarrowForIPv6 {
 			return fmt.Errorf("mtu: less than 1280 here or at the router, which is the least that IPv6 runs on (RFC 8200, section 5)")
 		}
 		if sc.Topology == Routed || sc.hasFloating() {
