@@ -39,8 +39,8 @@ func TestScenes(t *testing.T) {
 			t.Errorf("%s is for %d contenders", w.Name, suited)
 		}
 	}
-	b := bigTable{stations: 1_000_000}
-	if n := b.networks(); n != 16 || b.stations/n > 65536 {
+	b := bigTable{macs: 1_000_000}
+	if n := b.networks(); n != 16 || b.macs/n > 65536 {
 		t.Errorf("%d networks", n)
 	}
 }

@@ -20,28 +20,28 @@ import (
 )
 
 const (
-	// stationsEach is the number of stations per network. overlayd learns at most 65,536.
-	stationsEach = 62_500
+	// macsPerNetwork is the number of MAC addresses per network. overlayd learns at most 65,536.
+	macsPerNetwork = 62_500
 	// fillPasses limits the attempts to fill the FDB. Announcements can be lost.
 	fillPasses = 10
 )
 
-// bigTable measures traffic while the stations of a large FDB move.
+// bigTable measures traffic while the MAC addresses of a large FDB move.
 type bigTable struct {
-	stations int     // in all networks together
-	rate     float64 // moves a second
+	macs int     // in all networks together
+	rate float64 // moves a second
 }
 
-// table returns a workload of one TCP flow from a host that has learned many stations on several networks. The stations
+// table returns a workload of one TCP flow from a host that has learned many MAC addresses on several networks. The MAC addresses
 // move between two other hosts, and announce each move with a gratuitous ARP request (RFC 5227, section 3).
-func table(name string, stations int, rate float64) workload {
-	b := &bigTable{stations: stations, rate: rate}
+func table(name string, macs int, rate float64) workload {
+	b := &bigTable{macs: macs, rate: rate}
 	return workload{
-		help: fmt.Sprintf("TCP throughput with %d FDB entries and %.0f MAC moves/s", stations, rate),
+		help: fmt.Sprintf("TCP throughput with %d FDB entries and %.0f MAC moves/s", macs, rate),
 		Workload: report.Workload{
 			Name: name,
 			About: fmt.Sprintf("TCP, 1 flow out of a host that has learned %d stations in %d networks, while %.0f a second of them move and announce it; ALONE is before they do",
-				stations, b.networks(), rate),
+				macs, b.networks(), rate),
 			Metrics: []report.Metric{
 				{Name: throughput, Title: "Gb/s", Unit: "Gb/s", Better: report.More, Compared: true, Digits: 2},
 				{Name: "alone", Title: "ALONE Gb/s", Unit: "Gb/s", Better: report.More, Compared: true, Digits: 2},
@@ -56,7 +56,7 @@ func table(name string, stations int, rate float64) workload {
 }
 
 // networks returns the number of networks. The first carries the flow. Moves are counted on the others.
-func (b *bigTable) networks() int { return max(2, (b.stations+stationsEach-1)/stationsEach) }
+func (b *bigTable) networks() int { return max(2, (b.macs+macsPerNetwork-1)/macsPerNetwork) }
 
 func networkName(i int) string {
 	if i == 0 {
@@ -65,7 +65,7 @@ func networkName(i int) string {
 	return fmt.Sprintf("%s%d", network, i)
 }
 
-// scenario has four hosts: the learning sender, the receiver, and two hosts for the stations. The last two are not
+// scenario has four hosts: the learning sender, the receiver, and two hosts for the MAC addresses. The last two are not
 // measured, so they use the kernel's device.
 func (b *bigTable) scenario(c *contender) testbed.Scenario {
 	sc := c.hosts("table-"+c.name, 4, testbed.Bridged)
@@ -88,9 +88,9 @@ func (b *bigTable) run(ctx context.Context, s *contenderLab, t timing) ([]float6
 	c := load.StationsConfig{
 		Behind: []load.Namespace{hosts[2], hosts[3]},
 		To:     netip.AddrPortFrom(hosts[0].Underlay()[0].Addr(), header.VXLANPort),
-		Count:  b.stations,
+		Count:  b.macs,
 		Rate:   b.rate,
-		Limit:  b.stations,
+		Limit:  b.macs,
 	}
 	for i := range b.networks() {
 		c.VNIs = append(c.VNIs, networkVNI+uint32(i))
@@ -112,20 +112,20 @@ func (b *bigTable) run(ctx context.Context, s *contenderLab, t timing) ([]float6
 	return []float64{with.throughput, alone[0], with.announced / 1e3, with.moves / 1e3, float64(known)}, nil
 }
 
-// fill announces all stations until the host has learned them, and returns its FDB size. It advances c so that the next
+// fill announces all MAC addresses until the host has learned them, and returns its FDB size. It advances c so that the next
 // announcement is a move.
 func (b *bigTable) fill(ctx context.Context, h *testbed.Host, c *load.StationsConfig) (known int, err error) {
 	for range fillPasses {
 		if _, err := load.Stations(ctx, *c); err != nil {
 			return 0, err
 		}
-		c.First += uint64(b.stations)
+		c.First += uint64(b.macs)
 		known, err = b.known(ctx, h)
-		if known >= b.stations || err != nil {
+		if known >= b.macs || err != nil {
 			return known, err
 		}
 	}
-	return 0, fmt.Errorf("%s knows only %d of %d stations that were announced %d times", h.Name(), known, b.stations, fillPasses)
+	return 0, fmt.Errorf("%s knows only %d of %d stations that were announced %d times", h.Name(), known, b.macs, fillPasses)
 }
 
 // known returns the total number of FDB entries on a host.
@@ -167,13 +167,13 @@ func countFDB() (int, error) {
 	return n, nil
 }
 
-// moveResult holds the results measured while stations move.
+// moveResult holds the results measured while MAC addresses move.
 type moveResult struct {
 	throughput       float64 // Gb/s
 	announced, moves float64 // per second: sent, and received on the network's device
 }
 
-// measureMoving runs the flow while the stations move.
+// measureMoving runs the flow while the MAC addresses move.
 func (b *bigTable) measureMoving(ctx context.Context, h *testbed.Host, flow load.TCPConfig, c load.StationsConfig, t timing) (out moveResult, err error) {
 	var sent load.StationsResult
 	move := func(ctx context.Context) (err error) {

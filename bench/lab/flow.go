@@ -26,7 +26,7 @@ const (
 	flowIdle = time.Minute
 )
 
-// flow is a bidirectional TCP transfer between two stations. It verifies the received data and records the longest
+// flow is a bidirectional TCP transfer between two endpoints. It verifies the received data and records the longest
 // stall.
 type flow struct {
 	conns [2]*net.TCPConn
@@ -78,7 +78,7 @@ func startFlow(ctx context.Context, from, to testbed.Station, at netip.Addr, lim
 	return f, nil
 }
 
-// connect opens the connection, creating each socket inside its station's namespace.
+// connect opens the connection, creating each socket inside its endpoint's namespace.
 func (f *flow) connect(ctx context.Context, from, to testbed.Station, at netip.Addr) error {
 	var config net.ListenConfig
 	config.SetMultipathTCP(false)

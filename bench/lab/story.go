@@ -43,7 +43,7 @@ func (d *demo) timely(what string, most, took time.Duration) {
 	d.check(took <= most, fmt.Sprintf("%s within %v", what, most), fmt.Sprintf("%.2f s", took.Seconds()))
 }
 
-// actors returns the story's network and its first and last station.
+// actors returns the story's network and its first and last endpoint.
 func (d *demo) actors() (n *testbed.NetworkSpec, from, to testbed.Station) {
 	n = &d.lab.Scenario().Networks[0]
 	all := d.lab.Stations(n.Name)
@@ -130,7 +130,7 @@ func (d *demo) showPaths(ctx context.Context, h *testbed.Host, size mtu.Underlay
 	return nil
 }
 
-// fitted waits until all stations' interfaces have the overlay MTU for path. It skips networks with a configured MTU.
+// fitted waits until all endpoints' interfaces have the overlay MTU for path. It skips networks with a configured MTU.
 func (d *demo) fitted(ctx context.Context, n *testbed.NetworkSpec, path mtu.UnderlayMTU) error {
 	want, err := mtu.OverlayOf(mtu.PathMTU(path), d.lab.Scenario().Outer(n))
 	if err != nil || n.MTU != 0 {

@@ -84,7 +84,7 @@ func (d *demo) detour(ctx context.Context, from, to testbed.Station) error {
 	return d.showCandidates(ctx, from.Host, outer)
 }
 
-// answered pings until the other station replies, and returns the elapsed time.
+// answered pings until the other endpoint replies, and returns the elapsed time.
 func answered(ctx context.Context, from, to testbed.Station) (time.Duration, error) {
 	start := time.Now()
 	err := testbed.Await(ctx, to.Name()+" to answer", func(ctx context.Context) (bool, error) {

@@ -161,7 +161,7 @@ type change struct {
 	known, resume time.Duration   // deadlines for detection and for the transfer to resume
 }
 
-// underTransfer applies the changes in order while both stations send at full speed.
+// underTransfer applies the changes in order while both endpoints send at full speed.
 func (d *demo) underTransfer(ctx context.Context, what string, changes []change, set func(mtu.UnderlayMTU) error) error {
 	n, from, to := d.actors()
 	first := changes[len(changes)-1].path
@@ -183,7 +183,7 @@ func (d *demo) underTransfer(ctx context.Context, what string, changes []change,
 	})
 }
 
-// duringFlow runs events while two stations send to each other on one TCP connection, and checks that it lasts.
+// duringFlow runs events while two endpoints send to each other on one TCP connection, and checks that it lasts.
 func (d *demo) duringFlow(ctx context.Context, from, to testbed.Station, rest time.Duration, events func(*flow) error) error {
 	f, err := startFlow(ctx, from, to, to.Addrs[0], 0, rest)
 	if err != nil {

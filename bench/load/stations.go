@@ -27,19 +27,19 @@ const (
 
 // Stations have locally administered MACs and addresses in 100.64.0.0/10 (RFC 6598).
 const (
-	stationMAC   = 0x024f << 32
-	stationIP    = 100<<24 | 64<<16
-	maxStations  = 1 << 22
+	firstMAC     = 0x024f << 32
+	firstIP      = 100<<24 | 64<<16
+	maxEndpoints = 1 << 22
 	announceStep = 2000 // pacing steps per second
 )
 
 // StationsConfig configures Stations.
 type StationsConfig struct {
-	Behind []Namespace    // sending VTEPs; each pass over the stations moves them to the next
+	Behind []Namespace    // sending VTEPs; each pass over the endpoints moves them to the next
 	To     netip.AddrPort // the receiving VTEP
-	VNIs   []uint32       // station N is in network VNIs[N mod len(VNIs)]
-	Count  int            // stations, at most 2^22
-	First  uint64         // number of the first announcement; announcement N is for station N mod Count
+	VNIs   []uint32       // endpoint N is in network VNIs[N mod len(VNIs)]
+	Count  int            // endpoints, at most 2^22
+	First  uint64         // number of the first announcement; announcement N is for endpoint N mod Count
 	Limit  int            // announcements; 0 = until ctx ends, which is then an error
 	Rate   float64        // announcements per second; 0 = unlimited
 }
@@ -51,14 +51,14 @@ type StationsResult struct {
 	Elapsed time.Duration
 }
 
-// Stations sends gratuitous ARP requests (RFC 5227, section 3) in VXLAN datagrams, as stations do after a move.
+// Stations sends gratuitous ARP requests (RFC 5227, section 3) in VXLAN datagrams, as endpoints do after a move.
 func Stations(ctx context.Context, c StationsConfig) (StationsResult, error) {
 	fail := func(r StationsResult, err error) (StationsResult, error) {
 		return r, fmt.Errorf("announce stations to %v: %w", c.To, err)
 	}
-	if c.Count < 1 || c.Count > maxStations || len(c.VNIs) == 0 || len(c.Behind) == 0 {
+	if c.Count < 1 || c.Count > maxEndpoints || len(c.VNIs) == 0 || len(c.Behind) == 0 {
 		return fail(StationsResult{}, fmt.Errorf("%d stations in %d networks behind %d VTEPs: give at least one of each, and at most %d stations",
-			c.Count, len(c.VNIs), len(c.Behind), maxStations))
+			c.Count, len(c.VNIs), len(c.Behind), maxEndpoints))
 	}
 	var fds []int
 	defer func() { closeAll(fds) }()
@@ -104,13 +104,13 @@ func (c *StationsConfig) announce(ctx context.Context, fds []int) (r StationsRes
 			return r, err
 		}
 		seq := c.First + done
-		pass, station := seq/uint64(c.Count), seq%uint64(c.Count)
-		n := min(uint64(step), uint64(c.Count)-station) // a batch comes from one VTEP
+		pass, endpoint := seq/uint64(c.Count), seq%uint64(c.Count)
+		n := min(uint64(step), uint64(c.Count)-endpoint) // a batch comes from one VTEP
 		if c.Limit > 0 {
 			n = min(n, uint64(c.Limit)-done)
 		}
 		for i := range n {
-			c.fill(b.bufs[i], station+i)
+			c.fill(b.bufs[i], endpoint+i)
 		}
 		took, err := b.send(fds[pass%uint64(len(fds))], int(n))
 		switch {
@@ -130,11 +130,11 @@ func (c *StationsConfig) announce(ctx context.Context, fds []int) (r StationsRes
 	return r, nil
 }
 
-// fill writes a station's VNI and addresses into a prepared announcement.
-func (c *StationsConfig) fill(buf []byte, station uint64) {
-	vni := c.VNIs[station%uint64(len(c.VNIs))]
+// fill writes an endpoint's VNI and addresses into a prepared announcement.
+func (c *StationsConfig) fill(buf []byte, endpoint uint64) {
+	vni := c.VNIs[endpoint%uint64(len(c.VNIs))]
 	binary.BigEndian.PutUint32(buf[announceVNI:], vni<<8)
-	mac, ip := stationMAC|station, stationIP|uint32(station)
+	mac, ip := firstMAC|endpoint, firstIP|uint32(endpoint)
 	for _, at := range []int{announceSrc, announceSender} {
 		binary.BigEndian.PutUint16(buf[at:], uint16(mac>>32))
 		binary.BigEndian.PutUint32(buf[at+2:], uint32(mac))

@@ -63,13 +63,13 @@ func TestStations(t *testing.T) {
 			t.Errorf("ports %v", ports)
 			break
 		}
-		station := byte((i + 1) % 3)
+		endpoint := byte((i + 1) % 3)
 		vni := "00002a"
-		if station == 1 {
+		if endpoint == 1 {
 			vni = "abcdef"
 		}
-		mac := "024f000000" + hex.EncodeToString([]byte{station})
-		ip := "644000" + hex.EncodeToString([]byte{station})
+		mac := "024f000000" + hex.EncodeToString([]byte{endpoint})
+		ip := "644000" + hex.EncodeToString([]byte{endpoint})
 		want, _ := hex.DecodeString("08000000" + vni + "00" + "ffffffffffff" + mac + "0806" + "0001080006040001" + mac + ip + "000000000000" + ip)
 		if !bytes.Equal(got[i], want) {
 			t.Errorf("announcement %d is\n%x, want\n%x", i, got[i], want)
@@ -116,7 +116,7 @@ func TestStationsEnd(t *testing.T) {
 	}
 	for _, bad := range []StationsConfig{
 		{Behind: []Namespace{ns}, To: at, VNIs: []uint32{1}},
-		{Behind: []Namespace{ns}, To: at, VNIs: []uint32{1}, Count: maxStations + 1},
+		{Behind: []Namespace{ns}, To: at, VNIs: []uint32{1}, Count: maxEndpoints + 1},
 		{Behind: []Namespace{ns}, To: at, Count: 1},
 		{To: at, VNIs: []uint32{1}, Count: 1},
 	} {

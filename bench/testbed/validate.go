@@ -179,13 +179,13 @@ func (sc *Scenario) completeNetwork(i int) error {
 		if !p.IsValid() || p.Masked() != p {
 			return fmt.Errorf("subnets: %s is not a subnet: its host bits must be zero", p)
 		}
-		stations := max(len(sc.Hosts), len(n.Endpoints))
-		last, err := overlayAddress(p, stations-1)
+		addresses := max(len(sc.Hosts), len(n.Endpoints))
+		last, err := overlayAddress(p, addresses-1)
 		if err == nil && p.Addr().Is4() && last.Addr() == lastAddress(p) {
 			err = errFull
 		}
 		if err != nil {
-			return fmt.Errorf("subnets: %s has no room for %d addresses", p, stations)
+			return fmt.Errorf("subnets: %s has no room for %d addresses", p, addresses)
 		}
 	}
 	check := sc.checkMembers
