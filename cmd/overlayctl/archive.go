@@ -81,7 +81,8 @@ func (a *app) backup(ctx context.Context, c *api.Client, file string) error {
 			SHA256 string `json:"sha256"`
 		}{file, a.number(size.n), digest})
 	}
-	_, err := fmt.Fprintf(a.stdout, "%s bytes, SHA-256 %s, are in %s.\nIt holds the cluster's keys: keep it as you keep a password.\n", count(size.n), digest, file)
+	_, err := fmt.Fprintf(a.stdout, "%s bytes, SHA-256 %s, are in %s.\nIt holds the cluster's keys: keep it as you keep a password.\n",
+		count(size.n), digest, file)
 	return err
 }
 
@@ -101,7 +102,8 @@ func contentsText(ctx context.Context, c *api.Client) string {
 	for _, n := range networks.Networks {
 		endpoints += n.Endpoints
 	}
-	return fmt.Sprintf(": %s, %s, %s", plural(uint64(len(nodes.Nodes)), "node"), plural(uint64(len(networks.Networks)), "network"), plural(endpoints, "endpoint"))
+	return fmt.Sprintf(": %s, %s, %s",
+		plural(uint64(len(nodes.Nodes)), "node"), plural(uint64(len(networks.Networks)), "network"), plural(endpoints, "endpoint"))
 }
 
 // counter counts the bytes that are written to it.

@@ -46,7 +46,8 @@ overlayctl join with a new token. It keeps its endpoints.`,
 				if err != nil {
 					return err
 				}
-				return a.answer(res, "The CA is being replaced. `overlayctl cluster status` shows the progress. Make a new backup afterwards.")
+				return a.answer(res, "The CA is being replaced. `overlayctl cluster status` shows the progress. "+
+					"Make a new backup afterwards.")
 			})
 		},
 	}

@@ -173,7 +173,12 @@ func (r *captureRun) open() error {
 		r.end = uint64(time.Now().Add(r.o.limit).UnixNano())
 	}
 	if r.o.file == "" {
-		r.sink = &textSink{w: bufio.NewWriter(r.stdout), several: r.o.req.Cluster || len(r.o.req.Hosts) > 1, location: r.now().Location(), liner: decode.NewLiner()}
+		r.sink = &textSink{
+			w:        bufio.NewWriter(r.stdout),
+			several:  r.o.req.Cluster || len(r.o.req.Hosts) > 1,
+			location: r.now().Location(),
+			liner:    decode.NewLiner(),
+		}
 		return nil
 	}
 	to := printable.Raw(r.stdout)

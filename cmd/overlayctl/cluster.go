@@ -30,7 +30,8 @@ func (a *app) clusterStatusCommand() *cobra.Command {
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return request(cmd, a, callTimeout, (*api.Client).GetClusterStatus, &overlaydv1.GetClusterStatusRequest{}, orData(a, a.printClusterStatus))
+			return request(cmd, a, callTimeout, (*api.Client).GetClusterStatus, &overlaydv1.GetClusterStatusRequest{},
+				orData(a, a.printClusterStatus))
 		},
 	}
 	a.addOutput(cmd)
@@ -57,7 +58,8 @@ func (a *app) printClusterStatus(res *overlaydv1.GetClusterStatusResponse) error
 		}
 		p.add("manager", "%s, %s, %s", m.Name, m.Address, state)
 	}
-	p.add(a.label("objects", "holds"), "%s, %s, %s", plural(st.GetNodes(), "node"), plural(st.GetNetworks(), "network"), plural(st.GetEndpoints(), "endpoint"))
+	p.add(a.label("objects", "holds"), "%s, %s, %s",
+		plural(st.GetNodes(), "node"), plural(st.GetNetworks(), "network"), plural(st.GetEndpoints(), "endpoint"))
 	behind := ""
 	if st.GetReplicaIndex() < st.GetRaftIndex() {
 		behind = fmt.Sprintf(", %s behind", count(st.GetRaftIndex()-st.GetReplicaIndex()))
@@ -109,7 +111,8 @@ func (a *app) versionText(r *overlaydv1.Rules) string {
 	}
 	text += fmt.Sprintf("; version %d ", r.GetNewest())
 	if len(old)+len(silent) == 0 {
-		return text + a.label("is supported by all nodes: `overlayctl cluster finish-upgrade` enables it", "is known to all nodes: `overlayctl cluster finish-upgrade` takes it up")
+		return text + a.label("is supported by all nodes: `overlayctl cluster finish-upgrade` enables it",
+			"is known to all nodes: `overlayctl cluster finish-upgrade` takes it up")
 	}
 	var why []string
 	if len(old) > 0 {
@@ -193,7 +196,8 @@ meet, with the way back.`,
 					Node string `json:"node"`
 				}{node})
 			}
-			_, err = fmt.Fprintf(a.stdout, "Node %s is now the only manager of its cluster. Start the daemon, then remove the lost managers.\n", node)
+			_, err = fmt.Fprintf(a.stdout,
+				"Node %s is now the only manager of its cluster. Start the daemon, then remove the lost managers.\n", node)
 			return err
 		},
 	}

@@ -19,7 +19,8 @@ func (a *app) clusterInspectCommand() *cobra.Command {
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return request(cmd, a, callTimeout, (*api.Client).GetClusterStatus, &overlaydv1.GetClusterStatusRequest{}, orData(a, a.printCluster))
+			return request(cmd, a, callTimeout, (*api.Client).GetClusterStatus, &overlaydv1.GetClusterStatusRequest{},
+				orData(a, a.printCluster))
 		},
 	}
 	a.addOutput(cmd)

@@ -72,9 +72,11 @@ the containernetworking-plugins package.`,
 	f.StringSliceVar(&o.binDirs, "bin-dir", cniPrograms, "CNI plugin `directories`")
 	f.StringVar(&o.plugin, "plugin", "", "`path` of overlayd-cni (default: beside overlayctl)")
 	f.BoolVar(&r.on, "routed", false, "allocate an address block to this host and route its containers' traffic")
-	f.StringVar(&r.block, "block", "", "`prefix` of the block, such as 10.42.7.0/24, optionally followed by a comma and an IPv6 prefix (default: a free block)")
+	f.StringVar(&r.block, "block", "",
+		"`prefix` of the block, such as 10.42.7.0/24, optionally followed by a comma and an IPv6 prefix (default: a free block)")
 	f.BoolVar(&r.ipv6, "ipv6", true, "with --routed, also allocate an IPv6 block if the network has an IPv6 subnet")
-	f.StringVar(&r.netns, "host-netns", cniconf.HostNamespace, "the host's network `namespace`, to which runtimes attach containers with --routed")
+	f.StringVar(&r.netns, "host-netns", cniconf.HostNamespace,
+		"the host's network `namespace`, to which runtimes attach containers with --routed")
 	completeFlag(cmd, "block", completeNothing())
 	completeFlag(cmd, "host-netns", a.completeNetNS())
 	a.addOutput(cmd)
@@ -152,7 +154,9 @@ type routed struct {
 }
 
 // install allocates this host's blocks of a routed network, configures list to use them, and returns them.
-func (r routed) install(ctx context.Context, c *api.Client, n *overlaydv1.ClusterNetwork, list *cniconf.List, folders []string) ([]netip.Prefix, error) {
+func (r routed) install(
+	ctx context.Context, c *api.Client, n *overlaydv1.ClusterNetwork, list *cniconf.List, folders []string,
+) ([]netip.Prefix, error) {
 	versions, err := cniconf.RoutedVersions(ctx, folders)
 	file, absErr := filepath.Abs(list.File)
 	if err := cmp.Or(err, absErr, list.ToRouted()); err != nil {

@@ -162,10 +162,12 @@ command line is wrong.`,
 	}
 	root.SetVersionTemplate("overlayctl {{.Version}}\n")
 	socket := cmp.Or(strings.TrimPrefix(a.getenv(socketEnv), "unix://"), defaultSocket) // accept the syntax of DOCKER_HOST
-	root.PersistentFlags().StringVar(&a.socket, "socket", socket, "`path` of the daemon's socket; the environment variable "+socketEnv+" sets the default")
+	root.PersistentFlags().StringVar(&a.socket, "socket", socket,
+		"`path` of the daemon's socket; the environment variable "+socketEnv+" sets the default")
 	addGroup(root, "Troubleshoot", a.doctorCommand(), a.eventsCommand(), a.explainCommand(), a.captureCommand(), a.dropsCommand())
 	addGroup(root, "Show status", a.statusCommand(), a.uiCommand(), a.peersCommand(), a.mtuCommand(), a.fdbCommand(), a.versionCommand())
-	addGroup(root, "Connect containers", a.networkCommand(), a.endpointCommand(), a.serviceCommand(), a.policyCommand(), a.dockerCommand(), a.cniCommand())
+	addGroup(root, "Connect containers", a.networkCommand(), a.endpointCommand(), a.serviceCommand(),
+		a.policyCommand(), a.dockerCommand(), a.cniCommand())
 	addGroup(root, "Add and remove hosts", a.initCommand(), a.joinCommand(), a.tokenCommand(), a.leaveCommand(), a.uninstallCommand())
 	addGroup(root, "Maintain the cluster", a.nodeCommand(), a.clusterCommand(), a.backupCommand(), a.restoreCommand())
 	bench := compare.Command()
@@ -260,7 +262,10 @@ func (a *app) within(ctx context.Context, timeout time.Duration, f func(context.
 }
 
 // request sends one request to the daemon, and passes the answer to then.
-func request[Req, Res any](cmd *cobra.Command, a *app, timeout time.Duration, method func(*api.Client, context.Context, Req) (Res, error), req Req, then func(Res) error) error {
+func request[Req, Res any](
+	cmd *cobra.Command, a *app, timeout time.Duration,
+	method func(*api.Client, context.Context, Req) (Res, error), req Req, then func(Res) error,
+) error {
 	return a.within(cmd.Context(), timeout, func(ctx context.Context, c *api.Client) error {
 		res, err := method(c, ctx, req)
 		if connect.CodeOf(err) == connect.CodeUnimplemented && !connect.IsWireError(err) {
@@ -302,9 +307,11 @@ func exactly(names ...string) cobra.PositionalArgs {
 			if _, err := netip.ParseAddr(args[0]); err == nil && cmd.Flags().Lookup("advertise") != nil {
 				return fmt.Errorf("%s takes no argument: did you mean --advertise %s?", cmd.Name(), args[0])
 			}
-			return fmt.Errorf("%s takes no argument, but there is %q", strings.TrimPrefix(cmd.CommandPath(), cmd.Root().Name()+" "), args[0])
+			return fmt.Errorf("%s takes no argument, but there is %q",
+				strings.TrimPrefix(cmd.CommandPath(), cmd.Root().Name()+" "), args[0])
 		}
-		return fmt.Errorf("%s takes %s, not %s", strings.TrimPrefix(cmd.CommandPath(), cmd.Root().Name()+" "), strings.Join(names, " and "), plural(uint64(len(args)), "argument"))
+		return fmt.Errorf("%s takes %s, not %s", strings.TrimPrefix(cmd.CommandPath(), cmd.Root().Name()+" "),
+			strings.Join(names, " and "), plural(uint64(len(args)), "argument"))
 	}
 }
 

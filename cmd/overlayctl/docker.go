@@ -21,7 +21,8 @@ const (
 
 func (a *app) dockerCommand() *cobra.Command {
 	group := &cobra.Command{Use: "docker", Short: "Set up the Docker engine of this host"}
-	group.AddCommand(a.dockerProtectCommand(), a.dockerSetupCommand(), a.dockerMigrateCommand(), a.dockerFollowCommand(), a.dockerSwarmCommand())
+	group.AddCommand(a.dockerProtectCommand(), a.dockerSetupCommand(), a.dockerMigrateCommand(),
+		a.dockerFollowCommand(), a.dockerSwarmCommand())
 	return group
 }
 
@@ -48,7 +49,8 @@ the cluster, such as blue, is then a network of the Swarm, such as blue_swarm.
 			if err := docker.InstallSwarm(ctx, p.engine, p.driver, relay); err != nil {
 				return err
 			}
-			_, err = fmt.Fprintf(a.stdout, "The Docker engine of this host runs %s. Services use network NAME of the cluster as NAME_swarm.\n", docker.SwarmDriver)
+			_, err = fmt.Fprintf(a.stdout,
+				"The Docker engine of this host runs %s. Services use network NAME of the cluster as NAME_swarm.\n", docker.SwarmDriver)
 			return err
 		},
 	}

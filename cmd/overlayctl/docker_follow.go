@@ -73,6 +73,7 @@ func followedSwarm(ctx context.Context, c *api.Client) *overlaydv1.GetSwarmRespo
 // warnOfSwarm warns that a role set by hand may not last. verb is promote or demote.
 func (a *app) warnOfSwarm(ctx context.Context, c *api.Client, verb string, n *overlaydv1.Node) {
 	if slices.Contains(followedSwarm(ctx, c).GetMembers(), n.GetId()) {
-		fmt.Fprintf(a.stderr, "Warning: %s follows the Docker Swarm, and will take the role that it has there. Use `docker node %s`, or `overlayctl docker follow --off`.\n", n.GetName(), verb)
+		fmt.Fprintf(a.stderr, "Warning: %s follows the Docker Swarm, and will take the role that it has there. "+
+			"Use `docker node %s`, or `overlayctl docker follow --off`.\n", n.GetName(), verb)
 	}
 }

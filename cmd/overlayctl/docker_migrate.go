@@ -53,7 +53,8 @@ stack files. Do not deploy until you have made them.
 
 After an interruption, run it again on any manager. --rollback moves the
 services back, midway or afterwards.`,
-		Example:           "  overlayctl docker migrate --dry-run\n  overlayctl docker migrate shop_default proxy\n  overlayctl docker migrate --rollback",
+		Example: "  overlayctl docker migrate --dry-run\n  overlayctl docker migrate shop_default proxy\n" +
+			"  overlayctl docker migrate --rollback",
 		ValidArgsFunction: completeNothing(),
 		Args: func(_ *cobra.Command, args []string) (err error) {
 			if m.Parallel < 1 || m.Timeout <= 0 {
@@ -79,7 +80,8 @@ services back, midway or afterwards.`,
 	f.StringArrayVar(&m.Accept, "accept", nil, "accept a change that the plan refuses, by its `name` or kind; repeatable")
 	f.IntVar(&m.Parallel, "parallel", 4, "`number` of services that update at the same time")
 	f.DurationVar(&m.Timeout, "timeout", 5*time.Minute, "how long a service may go without a new running task")
-	f.StringArrayVar(&d.subnets, "subnet", nil, "subnet for the twin of a network, as `NETWORK=CIDR`; repeatable (default: from the Swarm's pool)")
+	f.StringArrayVar(&d.subnets, "subnet", nil,
+		"subnet for the twin of a network, as `NETWORK=CIDR`; repeatable (default: from the Swarm's pool)")
 	f.StringVar(&d.engine, "engine", config.DefaultEngine, "`socket` of the Docker engine")
 	a.addOutput(cmd)
 	return cmd
@@ -93,7 +95,8 @@ func parseSubnets(flags []string) (map[string]netip.Prefix, error) {
 		p, err := netip.ParsePrefix(cidr)
 		isIPv4Subnet := err == nil && p.Addr().Is4() && p == p.Masked()
 		if name == "" || !isIPv4Subnet || p.Bits() > longest {
-			return nil, fmt.Errorf("--subnet %q is not a network's name and an IPv4 subnet of /%d or larger, such as shop_default=10.200.0.0/24", text, longest)
+			return nil, fmt.Errorf("--subnet %q is not a network's name and an IPv4 subnet of /%d or larger, "+
+				"such as shop_default=10.200.0.0/24", text, longest)
 		}
 		subnets[name] = p
 	}

@@ -118,7 +118,8 @@ func (d *dockerMigrate) printEnd(p *migrate.Plan) {
 	if p.Rollback {
 		d.say("\nThe services are back on Docker's overlay.")
 	} else {
-		d.paragraphs("", "The services run on overlayd. The old networks stay for --rollback. To remove them, run `docker network rm "+strings.Join(old, " ")+"`.")
+		d.paragraphs("", "The services run on overlayd. The old networks stay for --rollback. To remove them, run `docker network rm "+
+			strings.Join(old, " ")+"`.")
 	}
 	d.paragraphs("Warning: ", p.Warnings...)
 	d.printStacks(p)

@@ -41,7 +41,8 @@ cluster and no open port. No stack file changes, and no container restarts.
 			if given := cmd.Flags().Changed("mtu"); given && req.Off {
 				return errors.New("--off removes the limit, so it takes no --mtu")
 			} else if given && (req.Mtu < protect.MinMTU || req.Mtu > protect.MaxMTU) {
-				return fmt.Errorf("--mtu is the size of the underlay's packets, from %d to %d, not %d", protect.MinMTU, protect.MaxMTU, req.Mtu)
+				return fmt.Errorf("--mtu is the size of the underlay's packets, from %d to %d, not %d",
+					protect.MinMTU, protect.MaxMTU, req.Mtu)
 			}
 			return exactly()(cmd, args)
 		},
@@ -87,7 +88,8 @@ func protectText(req *overlaydv1.ProtectDockerRequest, res *overlaydv1.ProtectDo
 		lines = append(lines, fmt.Sprintf("The path MTU is %d (%s).", res.PathMtu, res.Basis))
 	}
 	if len(res.Silent) > 0 {
-		lines = append(lines, fmt.Sprintf("No probe is answered by %s. If such a node is up and has a narrower path, give --mtu.", merge.List(res.Silent)))
+		lines = append(lines, fmt.Sprintf("No probe is answered by %s. If such a node is up and has a narrower path, give --mtu.",
+			merge.List(res.Silent)))
 	}
 	switch {
 	case len(res.Changes) == 0:

@@ -54,7 +54,8 @@ setup creates follows the nodes of the Swarm: see overlayctl docker follow.`,
 		ValidArgsFunction: completeNothing(),
 		Args: func(_ *cobra.Command, args []string) error {
 			if s.token != "" && s.file != "" || (s.token+s.file == "") != (len(args) == 0) {
-				return errors.New("to join, setup needs either --token or --token-file, and the address of a manager: `overlayctl docker setup` on a manager prints the command")
+				return errors.New("to join, setup needs either --token or --token-file, and the address of a manager: " +
+					"`overlayctl docker setup` on a manager prints the command")
 			}
 			return nil
 		},
@@ -107,7 +108,8 @@ func (s *dockerSetup) run(ctx context.Context) error {
 func (s *dockerSetup) installPlugins(ctx context.Context, relay []byte) error {
 	failed := func(name string, err error) error {
 		_, missing := os.Stat(filepath.Dir(s.driver))
-		return fmt.Errorf("this host is in the cluster, but runs no Swarm tasks on its networks: %w. %s. Then run `docker plugin rm --force %s`, and this command again",
+		return fmt.Errorf("this host is in the cluster, but runs no Swarm tasks on its networks: %w. "+
+			"%s. Then run `docker plugin rm --force %s`, and this command again",
 			err, pluginFix(err.Error(), filepath.Dir(s.driver), missing == nil), name)
 	}
 	if err := docker.InstallStack(ctx, s.engine, s.driver, relay); err != nil {
@@ -128,15 +130,19 @@ func pluginFix(text, folder string, exists bool) string {
 	has := func(part string) bool { return strings.Contains(text, part) }
 	switch {
 	case !exists:
-		return fmt.Sprintf("The folder %s of overlayd's Docker driver does not exist. Check docker.plugin in the daemon's configuration, and give that socket with --driver", folder)
+		return fmt.Sprintf("The folder %s of overlayd's Docker driver does not exist. "+
+			"Check docker.plugin in the daemon's configuration, and give that socket with --driver", folder)
 	case has("mounting") && has(folder):
-		return fmt.Sprintf("The engine cannot mount %s, as happens if it is rootless, a snap or in a container. Run it as root on the host, or share that folder with it", folder)
+		return fmt.Sprintf("The engine cannot mount %s, as happens if it is rootless, a snap or in a container. "+
+			"Run it as root on the host, or share that folder with it", folder)
 	case has("no space left"):
 		return "The engine's disk is full. Free some space in its data directory"
 	case has(swarmProgram) && has("permission denied"):
-		return "The engine may not execute the plugin. Mount its data directory without noexec, or look for a denial by SELinux or AppArmor in the kernel's log"
+		return "The engine may not execute the plugin. " +
+			"Mount its data directory without noexec, or look for a denial by SELinux or AppArmor in the kernel's log"
 	case has("dial unix") && has("net.sock"), has("exec format error"):
-		return fmt.Sprintf("The plugin's program ended at once, and dockerd has logged why. Use a static %s for this CPU, as in the package or from `make build`", swarmProgram)
+		return fmt.Sprintf("The plugin's program ended at once, and dockerd has logged why. "+
+			"Use a static %s for this CPU, as in the package or from `make build`", swarmProgram)
 	}
 	return "A plugin is a container, so check that `docker run` works on this host, and see the log of dockerd"
 }
@@ -145,7 +151,8 @@ func pluginFix(text, folder string, exists bool) string {
 func (s *dockerSetup) inspect(ctx context.Context) (_ *overlaydv1.ClusterStatus, err error) {
 	s.swarm, err = s.docker.Swarm(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("no Docker engine answers on %s: start it and run this as root, or give its socket with --engine: %w", s.engine, err)
+		return nil, fmt.Errorf("no Docker engine answers on %s: start it and run this as root, or give its socket with --engine: %w",
+			s.engine, err)
 	}
 	res, err := s.api.GetClusterStatus(ctx, &overlaydv1.GetClusterStatusRequest{})
 	if kind, _ := api.Info(err); kind == overlaydv1.ErrorInfo_KIND_NOT_MEMBER {
@@ -175,16 +182,25 @@ func (s *dockerSetup) enterCluster(ctx context.Context, status *overlaydv1.Clust
 		}
 		return status.Node, nil
 	case s.token != "":
-		res, err := s.place.join(s.api, ctx, &overlaydv1.JoinRequest{Token: s.token, Remotes: withSwarmManagers(s.remotes, s.swarm), Advertise: advertise, Underlay: s.place.underlay, Name: s.place.name})
+		res, err := s.place.join(s.api, ctx, &overlaydv1.JoinRequest{
+			Token:     s.token,
+			Remotes:   withSwarmManagers(s.remotes, s.swarm),
+			Advertise: advertise,
+			Underlay:  s.place.underlay,
+			Name:      s.place.name,
+		})
 		if err == nil {
 			s.say("%s has joined the cluster %s as a %s.", res.Node.GetName(), res.ClusterId, res.Node.GetRole())
 		}
 		return res.GetNode(), err
 	case s.swarm.Member() && !s.swarm.ControlAvailable:
-		return nil, errors.New("this host is a worker of its Swarm: run `overlayctl docker setup` on a manager, and then the command that it prints here")
+		return nil, errors.New("this host is a worker of its Swarm: " +
+			"run `overlayctl docker setup` on a manager, and then the command that it prints here")
 	}
 	if other := s.nodeWithPlugin(ctx); other != "" {
-		return nil, fmt.Errorf("the Swarm node %q is set up already, and a second cluster would not reach it: run `overlayctl docker setup` on a manager of its cluster for the command to join; to start anew, run `overlayctl init` first", other)
+		return nil, fmt.Errorf("the Swarm node %q is set up already, and a second cluster would not reach it: "+
+			"run `overlayctl docker setup` on a manager of its cluster for the command to join; to start anew, run `overlayctl init` first",
+			other)
 	}
 	res, err := s.place.init(s.api, ctx, &overlaydv1.InitRequest{Advertise: advertise, Underlay: s.place.underlay, Name: s.place.name})
 	if err == nil {
@@ -289,7 +305,9 @@ func (s *dockerSetup) createBridge(ctx context.Context) error {
 		return err
 	}
 	if err := s.docker.CreateNetwork(ctx, dockerapi.Network{Name: name, Driver: "bridge", Options: map[string]string{
-		dockerapi.BridgeOption: name, "com.docker.network.bridge.enable_icc": "false", "com.docker.network.bridge.enable_ip_masquerade": "true",
+		dockerapi.BridgeOption:                           name,
+		"com.docker.network.bridge.enable_icc":           "false",
+		"com.docker.network.bridge.enable_ip_masquerade": "true",
 	}}); err != nil {
 		return fmt.Errorf("create the Docker network %s: %w", name, err)
 	}
@@ -304,7 +322,8 @@ func (s *dockerSetup) advise(ctx context.Context, self *overlaydv1.Node) error {
 	case followedSwarm(ctx, s.api).GetFollowing():
 		s.say("This host is a Swarm manager, so the cluster promotes it within seconds.")
 	default:
-		s.say("\nThis host is a Swarm manager. So that it can update services, run this on a manager of overlayd:\n\n    overlayctl node promote %s", self.GetName())
+		s.say("\nThis host is a Swarm manager. So that it can update services, run this on a manager of overlayd:\n\n"+
+			"    overlayctl node promote %s", self.GetName())
 	}
 	if self.GetRole() != api.RoleManager || s.token != "" {
 		return nil
@@ -314,7 +333,8 @@ func (s *dockerSetup) advise(ctx context.Context, self *overlaydv1.Node) error {
 		return err
 	}
 	line := func(where, token string) {
-		s.say("\nRun this on %s:\n\n    overlayctl docker setup --token %s %s", where, token, strings.Join(s.reachable(self, res.Tokens.GetRemotes()), " "))
+		s.say("\nRun this on %s:\n\n    overlayctl docker setup --token %s %s",
+			where, token, strings.Join(s.reachable(self, res.Tokens.GetRemotes()), " "))
 	}
 	if s.swarm.Managers > 1 {
 		line("each other Swarm manager", res.Tokens.GetManager())

@@ -93,7 +93,8 @@ findings are printed, but only a loss on the path to HOST gives 1.`,
 			} else if o.standalone || o.save != "" || len(args) > 0 {
 				return a.diagnoseHost(cmd.Context(), o, args)
 			}
-			err := request(cmd, a, callTimeout, (*api.Client).Diagnose, &overlaydv1.DiagnoseRequest{Test: true, Cluster: o.cluster, Others: true},
+			err := request(cmd, a, callTimeout, (*api.Client).Diagnose,
+				&overlaydv1.DiagnoseRequest{Test: true, Cluster: o.cluster, Others: true},
 				func(res *overlaydv1.DiagnoseResponse) error { return a.showFindings(res, true) })
 			if _, absent := errors.AsType[*api.DialError](err); !absent || o.cluster {
 				return err
@@ -116,7 +117,8 @@ findings are printed, but only a loss on the path to HOST gives 1.`,
 
 // daemonExpected reports whether overlayd is set up on this host. Monitoring then relies on doctor to fail without it.
 func (a *app) daemonExpected() bool {
-	return a.socket != defaultSocket || slices.ContainsFunc([]string{filepath.Dir(defaultSocket), "/var/lib/overlayd", "/etc/overlayd"}, func(path string) bool {
+	daemonDirs := []string{filepath.Dir(defaultSocket), "/var/lib/overlayd", "/etc/overlayd"}
+	return a.socket != defaultSocket || slices.ContainsFunc(daemonDirs, func(path string) bool {
 		_, err := os.Stat(path)
 		return err == nil
 	})
@@ -243,7 +245,10 @@ func known(ctx context.Context, c *api.Client) *overlaydv1.DiagnoseResponse {
 	res, err := c.Diagnose(ctx, &overlaydv1.DiagnoseRequest{})
 	if err != nil {
 		res = &overlaydv1.DiagnoseResponse{Findings: []*overlaydv1.Finding{{
-			Weight: api.WeightNotice, Check: "doctor", Problem: "the daemon cannot run its checks: " + api.Message(err), Remedy: "if it runs an older release, restart it",
+			Weight:  api.WeightNotice,
+			Check:   "doctor",
+			Problem: "the daemon cannot run its checks: " + api.Message(err),
+			Remedy:  "if it runs an older release, restart it",
 		}}}
 	}
 	for _, f := range res.Findings {

@@ -17,7 +17,8 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-var errClusterIgnored = errors.New("--cluster has no effect, because the overlayd of this host runs an older release than overlayctl: restart it")
+var errClusterIgnored = errors.New("--cluster has no effect, " +
+	"because the overlayd of this host runs an older release than overlayctl: restart it")
 
 func (a *app) dropsCommand() *cobra.Command {
 	var (
@@ -59,13 +60,15 @@ With --cluster it lists the counts of all nodes, without the frames.`,
 					return orData(a, a.printClusterDrops)(res)
 				})
 			}
-			return request(cmd, a, callTimeout, (*api.Client).ListDrops, &overlaydv1.ListDropsRequest{Network: network}, orData(a, a.printDrops))
+			return request(cmd, a, callTimeout, (*api.Client).ListDrops, &overlaydv1.ListDropsRequest{Network: network},
+				orData(a, a.printDrops))
 		},
 	}
 	a.addOutput(cmd)
 	cmd.Flags().BoolVar(&cluster, "cluster", false, "show the drops of all nodes")
 	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "stream frames as they are dropped")
-	cmd.Flags().IntVarP(&tail, "tail", "n", -1, "with --follow, the `number` of earlier frames to show first (default: all buffered frames)")
+	cmd.Flags().IntVarP(&tail, "tail", "n", -1,
+		"with --follow, the `number` of earlier frames to show first (default: all buffered frames)")
 	completeFlag(cmd, "tail", completeNothing())
 	cmd.Flags().StringVar(&network, "network", "", "only frames of this `network`")
 	completeFlag(cmd, "network", a.completeNetwork())
@@ -191,7 +194,8 @@ func (a *app) printSamples(res *overlaydv1.WatchDropsResponse) error {
 		}
 		for _, s := range res.Samples {
 
-			fmt.Fprintf(&out, "%s  %s  %s  %s\n", s.Time.AsTime().In(a.now().Location()).Format("15:04:05.000"), s.Reason, cmp.Or(s.Network, "-"), origin(s))
+			fmt.Fprintf(&out, "%s  %s  %s  %s\n",
+				s.Time.AsTime().In(a.now().Location()).Format("15:04:05.000"), s.Reason, cmp.Or(s.Network, "-"), origin(s))
 			for _, line := range decode.Lines(s.Data, s.Outer) {
 				out.WriteString("    " + line + "\n")
 			}

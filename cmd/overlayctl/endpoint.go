@@ -14,8 +14,13 @@ import (
 )
 
 func (a *app) endpointCommand() *cobra.Command {
-	group := &cobra.Command{Use: "endpoint", Aliases: []string{"endpoints"}, Short: "Manage endpoints, the interfaces of containers on cluster networks"}
-	group.AddCommand(a.endpointAddCommand(), a.endpointUpdateCommand(), a.endpointListCommand(), a.endpointInspectCommand(), a.endpointRemoveCommand())
+	group := &cobra.Command{
+		Use:     "endpoint",
+		Aliases: []string{"endpoints"},
+		Short:   "Manage endpoints, the interfaces of containers on cluster networks",
+	}
+	group.AddCommand(a.endpointAddCommand(), a.endpointUpdateCommand(), a.endpointListCommand(),
+		a.endpointInspectCommand(), a.endpointRemoveCommand())
 	return group
 }
 
@@ -58,11 +63,13 @@ macvlan or a virtual machine in the container; allow its IP address too.`,
 			req.Network = args[0]
 			return request(cmd, a, changeTimeout, (*api.Client).AddEndpoint, req, func(res *overlaydv1.AddEndpointResponse) error {
 				e := res.GetEndpoint()
-				if err := cmp.Or(a.warn(append(res.GetWarnings(), portWarnings(req.Publish, e)...)), checkLabelled(req.Labels, e)); err != nil {
+				warnings := append(res.GetWarnings(), portWarnings(req.Publish, e)...)
+				if err := cmp.Or(a.warn(warnings), checkLabelled(req.Labels, e)); err != nil {
 					return err
 				}
 				return a.answer(res, "%s in %s is on %s: %s, MAC %s, MTU %d, endpoint %s.%s",
-					e.GetInterface(), e.GetNetns(), e.GetNetwork(), strings.Join(e.GetIps(), ", "), e.GetMac(), e.GetMtu(), endpointName(e), chosenPorts(req.Publish, e))
+					e.GetInterface(), e.GetNetns(), e.GetNetwork(), strings.Join(e.GetIps(), ", "),
+					e.GetMac(), e.GetMtu(), endpointName(e), chosenPorts(req.Publish, e))
 			})
 		},
 	}
@@ -153,7 +160,8 @@ the host of the endpoint, so run the command there to change them.`,
 	cmd.Flags().StringSliceVar(&req.Labels, "label", nil, labelHelp)
 	cmd.Flags().StringSliceVar(&req.RemoveLabels, "label-rm", nil, "`key` of a label to remove")
 	cmd.Flags().BoolVar(&router, "router", false, routerHelp)
-	for _, name := range []string{"publish", "unpublish", "allow-address", "disallow-address", "allow-mac", "disallow-mac", "label", "label-rm"} {
+	freeText := []string{"publish", "unpublish", "allow-address", "disallow-address", "allow-mac", "disallow-mac", "label", "label-rm"}
+	for _, name := range freeText {
 		completeFlag(cmd, name, completeNothing())
 	}
 	a.addOutput(cmd)
@@ -205,7 +213,8 @@ func (a *app) listEndpoints(ctx context.Context, c *api.Client, network, node st
 	if a.output == formatLines || a.output.data() {
 		return a.listEndpointData(ctx, c, network, node, f)
 	}
-	t := a.newTable(left("ID").or(5), left("NETWORK"), left("NAME"), left("ADDRESS"), left("MAC").or(1), left("NODE"), left("STATUS"), left("INTERFACE").or(3), left("PUBLISHED").or(4), left("ALLOWED").or(2))
+	t := a.newTable(left("ID").or(5), left("NETWORK"), left("NAME"), left("ADDRESS"), left("MAC").or(1),
+		left("NODE"), left("STATUS"), left("INTERFACE").or(3), left("PUBLISHED").or(4), left("ALLOWED").or(2))
 	nodes, err := c.ListNodes(ctx, &overlaydv1.ListNodesRequest{})
 	if err != nil {
 		return err
@@ -295,10 +304,20 @@ func (a *app) endpointInspectCommand() *cobra.Command {
 func (a *app) printEndpoint(e *overlaydv1.Endpoint) error {
 	p := &paragraph{}
 	for _, x := range [][2]string{
-		{"endpoint", cmp.Or(e.GetName(), e.GetContainer(), "(no name)")}, {"id", e.GetId()}, {"also called", strings.Join(e.GetAliases(), ", ")}, {"network", e.GetNetwork()},
-		{"address", strings.Join(e.GetIps(), ", ")}, {"MAC", e.GetMac()}, {"node", e.GetNode()}, {"status", e.GetStatus()},
-		{"interface", interfaceText(e)}, {"MTU", size(e.GetMtu())}, {"DNS server", e.GetResolver()},
-		{"published", strings.Join(e.GetPublished(), ", ")}, {"may also use", allowed(e)}, {"replica of", strings.Join(e.GetServices(), ", ")},
+		{"endpoint", cmp.Or(e.GetName(), e.GetContainer(), "(no name)")},
+		{"id", e.GetId()},
+		{"also called", strings.Join(e.GetAliases(), ", ")},
+		{"network", e.GetNetwork()},
+		{"address", strings.Join(e.GetIps(), ", ")},
+		{"MAC", e.GetMac()},
+		{"node", e.GetNode()},
+		{"status", e.GetStatus()},
+		{"interface", interfaceText(e)},
+		{"MTU", size(e.GetMtu())},
+		{"DNS server", e.GetResolver()},
+		{"published", strings.Join(e.GetPublished(), ", ")},
+		{"may also use", allowed(e)},
+		{"replica of", strings.Join(e.GetServices(), ", ")},
 	} {
 		if x[1] != "" {
 			p.add(x[0], "%s", x[1])
@@ -330,7 +349,8 @@ func (a *app) endpointRemoveCommand() *cobra.Command {
 					return err
 				}
 				if res.GetDeferred() {
-					return a.answer(res, "%s is a host's gateway interface. It is removed after that host's last container on %s.", endpoint, args[0])
+					return a.answer(res, "%s is a host's gateway interface. It is removed after that host's last container on %s.",
+						endpoint, args[0])
 				}
 				return a.answer(res, "Removed %s from %s.", endpoint, args[0])
 			})

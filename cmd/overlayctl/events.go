@@ -45,7 +45,8 @@ same event for many peers. LASTED is the sum of the repetitions.
 (14:05, "2026-03-01 14:05", 2026-03-01), or RFC 3339.
 
 With --follow it prints an event again when it ends or repeats.`,
-		Example: "  overlayctl events --since 1h\n  overlayctl events --cluster --kind peer,leader --since 02:00 --until 03:00\n  overlayctl events -f",
+		Example: "  overlayctl events --since 1h\n  overlayctl events --cluster --kind peer,leader --since 02:00 --until 03:00\n" +
+			"  overlayctl events -f",
 		Args: func(cmd *cobra.Command, args []string) error {
 			for _, k := range req.Kinds {
 				if !slices.Contains(kinds, k) {
@@ -72,7 +73,8 @@ With --follow it prints an event again when it ends or repeats.`,
 		},
 	}
 	a.addOutput(cmd, formatWide)
-	cmd.Flags().StringVar(&since, "since", "24h", "only events that ended after this `time`, or are ongoing; with --until, the default counts from there")
+	cmd.Flags().StringVar(&since, "since", "24h",
+		"only events that ended after this `time`, or are ongoing; with --until, the default counts from there")
 	cmd.Flags().StringVar(&until, "until", "", "only events that began before this `time`")
 	cmd.Flags().BoolVar(&req.Cluster, "cluster", false, "show the events of all nodes")
 	cmd.Flags().StringSliceVar(&req.Kinds, "kind", nil, "only events of these `kinds`: "+alternatives(kinds))
@@ -119,7 +121,8 @@ func parseMoment(now time.Time, text string) (time.Time, error) {
 	if d, err := time.ParseDuration(rest); err == nil && d > math.MinInt64 {
 		return now.AddDate(0, 0, -int(days)).Add(-d.Abs()), nil // journalctl users write -1h
 	}
-	for _, layout := range []string{time.RFC3339, time.DateTime, "2006-01-02T15:04:05", "2006-01-02 15:04", "2006-01-02T15:04", time.DateOnly} {
+	layouts := []string{time.RFC3339, time.DateTime, "2006-01-02T15:04:05", "2006-01-02 15:04", "2006-01-02T15:04", time.DateOnly}
+	for _, layout := range layouts {
 		if t, err := time.ParseInLocation(layout, text, now.Location()); err == nil {
 			return t, nil
 		}
@@ -175,7 +178,8 @@ func (a *app) printMissing(list string, missing []*overlaydv1.MissingNode) {
 func (a *app) printGaps(res *overlaydv1.ListEventsResponse) {
 	a.printMissing("events", res.Missing)
 	if res.Omitted > 0 {
-		fmt.Fprintf(a.stderr, "The list lacks %s of other nodes: choose a shorter period, or a --kind.\n", plural(uint64(res.Omitted), "older event"))
+		fmt.Fprintf(a.stderr, "The list lacks %s of other nodes: choose a shorter period, or a --kind.\n",
+			plural(uint64(res.Omitted), "older event"))
 	}
 }
 
@@ -195,7 +199,8 @@ func (a *app) newEventTable(cluster bool, events []*overlaydv1.Event) *eventTabl
 	}
 	t := &eventTable{a.newTable(columns...), a, cluster, time.DateTime}
 	today := a.now().Format(time.DateOnly)
-	if t.most > 0 && !slices.ContainsFunc(events, func(e *overlaydv1.Event) bool { return a.local(e.StartTime).Format(time.DateOnly) != today }) {
+	onAnotherDay := func(e *overlaydv1.Event) bool { return a.local(e.StartTime).Format(time.DateOnly) != today }
+	if t.most > 0 && !slices.ContainsFunc(events, onAnotherDay) {
 		t.layout = time.TimeOnly
 	}
 	return t

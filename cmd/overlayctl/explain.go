@@ -82,8 +82,10 @@ the command line is wrong.`,
 	}
 	cmd.Flags().BoolVar(&req.Send, "send", false, "send a real packet from FROM, and report where it was seen and whether it got a reply")
 	cmd.Flags().BoolVar(&alone, "standalone", false, "send a real packet and follow it on this host, without asking overlayd")
-	cmd.Flags().StringVar(&datagram, "vxlan", "", "follow a packet that another host sends with these `headers`, as explain prints them there; implies --standalone")
-	cmd.Flags().DurationVar(&o.Wait, "wait", 15*time.Second, "how long to wait for the packet if FROM is on another host; implies --standalone")
+	cmd.Flags().StringVar(&datagram, "vxlan", "",
+		"follow a packet that another host sends with these `headers`, as explain prints them there; implies --standalone")
+	cmd.Flags().DurationVar(&o.Wait, "wait", 15*time.Second,
+		"how long to wait for the packet if FROM is on another host; implies --standalone")
 	a.addOutput(cmd)
 	return cmd
 }

@@ -21,9 +21,11 @@ type place struct {
 }
 
 func (p *place) flags(cmd *cobra.Command) {
-	cmd.Flags().StringSliceVar(&p.advertise, "advertise", nil, "`address` at which other hosts reach this one; give several in order of preference (default: the daemon chooses)")
+	cmd.Flags().StringSliceVar(&p.advertise, "advertise", nil,
+		"`address` at which other hosts reach this one; give several in order of preference (default: the daemon chooses)")
 	cmd.Flags().StringVar(&p.name, "name", "", "`name` of this node (default: the daemon's node name)")
-	cmd.Flags().StringSliceVar(&p.underlay, "underlay", nil, "`interface` or prefix that traffic to other hosts must not leave, or any; may be repeated (default: the interfaces of this node's addresses)")
+	cmd.Flags().StringSliceVar(&p.underlay, "underlay", nil, "`interface` or prefix that traffic to other hosts must not leave, or any; "+
+		"may be repeated (default: the interfaces of this node's addresses)")
 	completeFlag(cmd, "underlay", completeNothing())
 	completeFlag(cmd, "advertise", completeNothing())
 	completeFlag(cmd, "name", completeNothing())
@@ -60,7 +62,8 @@ func (p *place) note(n *overlaydv1.Node) string {
 	if len(p.advertise) == 0 || len(n.GetAddresses()) <= len(p.advertise) {
 		return ""
 	}
-	return fmt.Sprintf("\nNote: no interface of this host has %s. That is right behind NAT; otherwise run overlayctl node update --advertise %s.",
+	return fmt.Sprintf("\nNote: no interface of this host has %s. "+
+		"That is right behind NAT; otherwise run overlayctl node update --advertise %s.",
 		alternatives(p.advertise), n.Addresses[0])
 }
 
@@ -90,11 +93,14 @@ they join. init fails if this host can neither bind nor share that port.`,
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return request(cmd, a, changeTimeout, p.init, &overlaydv1.InitRequest{Advertise: p.advertise, Underlay: p.underlay, Name: p.name, VxlanPort: port}, func(res *overlaydv1.InitResponse) error {
+			req := &overlaydv1.InitRequest{Advertise: p.advertise, Underlay: p.underlay, Name: p.name, VxlanPort: port}
+			return request(cmd, a, changeTimeout, p.init, req, func(res *overlaydv1.InitResponse) error {
 				if got := res.GetNode().GetVxlanPort(); port != 0 && got != port {
-					return fmt.Errorf("the daemon runs an older release that ignores --vxlan-port, and has created the cluster on port %d: run `overlayctl leave --destroy-cluster`, upgrade overlayd to 0.3.0 or later, and run init again", got)
+					return fmt.Errorf("the daemon runs an older release that ignores --vxlan-port, and has created the cluster "+
+						"on port %d: run `overlayctl leave --destroy-cluster`, upgrade overlayd to 0.3.0 or later, and run init again", got)
 				}
-				return a.answer(res, "%s is now the first manager of the cluster %s.%s\n\n%s", res.GetNode().GetName(), res.ClusterId, p.note(res.Node), strings.TrimSuffix(joinText(res.GetTokens()), "\n"))
+				return a.answer(res, "%s is now the first manager of the cluster %s.%s\n\n%s",
+					res.GetNode().GetName(), res.ClusterId, p.note(res.Node), strings.TrimSuffix(joinText(res.GetTokens()), "\n"))
 			})
 		},
 	}
@@ -110,7 +116,8 @@ func joinText(t *overlaydv1.JoinTokens) string {
 	var parts []string
 	for _, x := range []struct{ role, token string }{{api.RoleWorker, t.GetWorker()}, {api.RoleManager, t.GetManager()}} {
 		if x.token != "" {
-			parts = append(parts, fmt.Sprintf("To add a %s, run this on its host:\n\n    overlayctl join --token %s %s\n", x.role, x.token, strings.Join(t.GetRemotes(), " ")))
+			parts = append(parts, fmt.Sprintf("To add a %s, run this on its host:\n\n    overlayctl join --token %s %s\n",
+				x.role, x.token, strings.Join(t.GetRemotes(), " ")))
 		}
 	}
 	return strings.Join(parts, "\n")
@@ -149,8 +156,10 @@ with a file, or with - for standard input.`,
 			if err != nil {
 				return err
 			}
-			return request(cmd, a, changeTimeout, p.join, &overlaydv1.JoinRequest{Token: token, Remotes: args, Advertise: p.advertise, Underlay: p.underlay, Name: p.name}, func(res *overlaydv1.JoinResponse) error {
-				return a.answer(res, "%s is now a %s of the cluster %s. Its networks are in `overlayctl network ls`.%s", res.GetNode().GetName(), res.GetNode().GetRole(), res.ClusterId, p.note(res.Node)+warning(res.Node))
+			req := &overlaydv1.JoinRequest{Token: token, Remotes: args, Advertise: p.advertise, Underlay: p.underlay, Name: p.name}
+			return request(cmd, a, changeTimeout, p.join, req, func(res *overlaydv1.JoinResponse) error {
+				return a.answer(res, "%s is now a %s of the cluster %s. Its networks are in `overlayctl network ls`.%s",
+					res.GetNode().GetName(), res.GetNode().GetRole(), res.ClusterId, p.note(res.Node)+warning(res.Node))
 			})
 		},
 	}
@@ -184,7 +193,8 @@ without it.`,
 		},
 	}
 	cmd.Flags().BoolVar(&req.Force, "force", false, "remove this node's endpoints, and leave even if no manager agrees")
-	cmd.Flags().BoolVar(&req.DestroyCluster, "destroy-cluster", false, "leave as the last manager, destroying the networks, the CA and the tokens")
+	cmd.Flags().BoolVar(&req.DestroyCluster, "destroy-cluster", false,
+		"leave as the last manager, destroying the networks, the CA and the tokens")
 	a.addOutput(cmd)
 	return cmd
 }
@@ -234,9 +244,11 @@ func (a *app) tokenRotateCommand() *cobra.Command {
 		},
 		ValidArgsFunction: positions(completeRole()),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return request(cmd, a, changeTimeout, (*api.Client).RotateToken, &overlaydv1.RotateTokenRequest{Role: args[0]}, orData(a, func(res *overlaydv1.RotateTokenResponse) error {
-				return a.printTokens(res.GetTokens(), quiet)
-			}))
+			req := &overlaydv1.RotateTokenRequest{Role: args[0]}
+			return request(cmd, a, changeTimeout, (*api.Client).RotateToken, req,
+				orData(a, func(res *overlaydv1.RotateTokenResponse) error {
+					return a.printTokens(res.GetTokens(), quiet)
+				}))
 		},
 	}
 	cmd.Flags().BoolVarP(&quiet, "quiet", "q", false, "print only the new token")

@@ -87,7 +87,8 @@ func (a *app) listPaths(ctx context.Context, c *api.Client, network string) erro
 
 // printMTUs prints each network's MTU and its counters for oversized packets.
 func (a *app) printMTUs(res *overlaydv1.ListPathsResponse) error {
-	t := a.newTable(left("NETWORK"), right("MTU"), left("SET BY"), left("MSS"), right("CLAMPED").or(5), right("ICMP SENT").or(4), right("FRAGMENTED").or(3), right(a.label("RESEGMENTED", "CUT SMALLER")).or(2), right("SPLIT").or(1))
+	t := a.newTable(left("NETWORK"), right("MTU"), left("SET BY"), left("MSS"), right("CLAMPED").or(5),
+		right("ICMP SENT").or(4), right("FRAGMENTED").or(3), right(a.label("RESEGMENTED", "CUT SMALLER")).or(2), right("SPLIT").or(1))
 	for _, n := range res.Networks {
 		k := n.GetCounters()
 		icmp := count(k.GetIcmpSent())
@@ -126,9 +127,11 @@ func mssOf(n *overlaydv1.Network) string {
 
 // printPaths prints the route and MTUs for each peer.
 func (a *app) printPaths(paths []*overlaydv1.Path) error {
-	t := a.newTable(left("PEER"), left("DEVICE").or(5), right("UNDERLAY MTU").or(6), right("PATH MTU"), left("LEARNED").or(4), right("OVERLAY MTU"), right("MSS IPv4").or(2), right("MSS IPv6").or(1), left("NETWORKS").or(3), left("STATE"))
+	t := a.newTable(left("PEER"), left("DEVICE").or(5), right("UNDERLAY MTU").or(6), right("PATH MTU"), left("LEARNED").or(4),
+		right("OVERLAY MTU"), right("MSS IPv4").or(2), right("MSS IPv6").or(1), left("NETWORKS").or(3), left("STATE"))
 	for _, p := range paths {
-		t.add(p.Peer, p.Device, size(p.UnderlayMtu), size(p.PathMtu), a.learned(p), size(p.OverlayMtu), size(p.MssIpv4), size(p.MssIpv6), strings.Join(p.Networks, ","), a.pathState(p))
+		t.add(p.Peer, p.Device, size(p.UnderlayMtu), size(p.PathMtu), a.learned(p), size(p.OverlayMtu),
+			size(p.MssIpv4), size(p.MssIpv6), strings.Join(p.Networks, ","), a.pathState(p))
 		var notes []string
 		if p.Remote != "" && p.Remote != p.Peer {
 			notes = append(notes, "reached at "+p.Remote)
@@ -250,17 +253,22 @@ func advise(res *overlaydv1.ListPathsResponse) []string {
 		}
 	}
 	if len(silent) > 0 {
-		lines = append(lines, fmt.Sprintf("No answer to probes from %s. It may be another kind of VTEP, overlayd without path-probes or with other keys, or behind a firewall. overlayd uses the MTU of the route. If large packets to it hang, set the MTU on the route: ip route change ... mtu N.", list(silent)))
+		lines = append(lines,
+			fmt.Sprintf("No answer to probes from %s. "+
+				"It may be another kind of VTEP, overlayd without path-probes or with other keys, or behind a firewall. overlayd uses the "+
+				"MTU of the route. If large packets to it hang, set the MTU on the route: ip route change ... mtu N.", list(silent)))
 	}
 	if len(unprobed) > 0 {
-		lines = append(lines, fmt.Sprintf("The feature path-probes is off, so overlayd cannot find out whether the path to %s carries less than the route says.", list(unprobed)))
+		lines = append(lines, fmt.Sprintf("The feature path-probes is off, "+
+			"so overlayd cannot find out whether the path to %s carries less than the route says.", list(unprobed)))
 	}
 	return lines
 }
 
 // printBridges prints the MTUs of the host's other container bridges and their uplinks.
 func (a *app) printBridges(bridges []*overlaydv1.Bridge) error {
-	t := a.newTable(left("BRIDGE"), right("MTU"), left(a.label("UPLINK", "WAY OUT")), right(a.label("UPLINK MTU", "CARRIES")), left("MSS"), right("CONNECTIONS"))
+	t := a.newTable(left("BRIDGE"), right("MTU"), left(a.label("UPLINK", "WAY OUT")),
+		right(a.label("UPLINK MTU", "CARRIES")), left("MSS"), right("CONNECTIONS"))
 	for _, b := range bridges {
 		mss, syns := a.label("not clamped", "as it is"), ""
 		if b.Clamped {

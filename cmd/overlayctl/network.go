@@ -16,7 +16,8 @@ import (
 
 func (a *app) networkCommand() *cobra.Command {
 	group := &cobra.Command{Use: "network", Aliases: []string{"networks", "net"}, Short: "Manage networks of the cluster and of this node"}
-	group.AddCommand(a.networkCreateCommand(), a.networkUpdateCommand(), a.networkListCommand(), a.networkInspectCommand(), a.networkRemoveCommand())
+	group.AddCommand(a.networkCreateCommand(), a.networkUpdateCommand(), a.networkListCommand(),
+		a.networkInspectCommand(), a.networkRemoveCommand())
 	return group
 }
 
@@ -49,13 +50,16 @@ adds 32 bytes per packet.`,
 				if err := a.warn(res.GetWarnings()); err != nil {
 					return err
 				}
-				return a.answer(res, "Created network %s: VNI %d, %s, ID %s.", n.GetName(), n.GetVni(), strings.Join(n.GetSubnets(), ", "), n.GetId())
+				return a.answer(res, "Created network %s: VNI %d, %s, ID %s.",
+					n.GetName(), n.GetVni(), strings.Join(n.GetSubnets(), ", "), n.GetId())
 			})
 		},
 	}
 	f := cmd.Flags()
-	f.StringSliceVar(&req.Subnets, "subnet", nil, "subnet `prefix`, at most one per address family (default: a free IPv4 /24 that this host does not use)")
-	f.StringSliceVar(&req.Gateways, "gateway", nil, "default gateway `address`, within a subnet (default: each host's own address; none with --internal)")
+	f.StringSliceVar(&req.Subnets, "subnet", nil,
+		"subnet `prefix`, at most one per address family (default: a free IPv4 /24 that this host does not use)")
+	f.StringSliceVar(&req.Gateways, "gateway", nil,
+		"default gateway `address`, within a subnet (default: each host's own address; none with --internal)")
 	f.Uint32Var(&req.Vni, "vni", 0, "VXLAN network identifier, 1 to 16777215 (default: a free VNI)")
 	f.Uint32Var(&req.Mtu, "mtu", 0, "largest IP packet in `bytes` (default: derived from the underlay)")
 	f.Uint32Var(&req.Mss, "mss", 0, "upper limit for the TCP MSS in `bytes` (default: what each path allows)")
@@ -109,7 +113,8 @@ interrupted.`,
 			}
 			return request(cmd, a, changeTimeout, (*api.Client).UpdateNetwork, req, func(res *overlaydv1.UpdateNetworkResponse) error {
 				if req.ServiceAddresses != nil {
-					return a.answer(res, "Service addresses on %s: %s.", res.GetNetwork().GetName(), yesNo(res.GetNetwork().GetServiceAddresses()))
+					return a.answer(res, "Service addresses on %s: %s.",
+						res.GetNetwork().GetName(), yesNo(res.GetNetwork().GetServiceAddresses()))
 				}
 				if req.Internal == nil && req.Metadata == nil {
 					return a.answer(res, "Broadcast and multicast of %s: %s.", res.GetNetwork().GetName(), flooding(res.GetNetwork()))
@@ -225,7 +230,9 @@ func (a *app) countedColumns() []column {
 	if a.output != formatWide {
 		return []column{right("PEERS").or(3), right("DROPPED")}
 	}
-	return []column{right("PEERS"), right("FDB"), right("TAP IN"), right("TAP OUT"), right("UNDERLAY IN"), right("UNDERLAY OUT"), right("DROPPED")}
+	return []column{
+		right("PEERS"), right("FDB"), right("TAP IN"), right("TAP OUT"), right("UNDERLAY IN"), right("UNDERLAY OUT"), right("DROPPED"),
+	}
 }
 
 func (a *app) counted(n *overlaydv1.Network) []string {
@@ -242,10 +249,14 @@ func (a *app) counted(n *overlaydv1.Network) []string {
 
 // printNodeNetworks prints the networks of a node that is in no cluster.
 func (a *app) printNodeNetworks(networks []*overlaydv1.Network) error {
-	t := a.newTable(append([]column{left("NETWORK"), right("VNI"), left("DEVICE").or(2), left("ADDRESS"), right("MTU")}, a.countedColumns()...)...)
+	t := a.newTable(append([]column{
+		left("NETWORK"), right("VNI"), left("DEVICE").or(2), left("ADDRESS"), right("MTU"),
+	}, a.countedColumns()...)...)
 	t.none = "No networks yet: overlayctl init makes a cluster, which has networks."
 	for _, n := range networks {
-		t.add(append([]string{n.Name, strconv.Itoa(int(n.Vni)), n.Device, strings.Join(n.Addresses, ","), strconv.Itoa(int(n.Mtu))}, a.counted(n)...)...)
+		t.add(append([]string{
+			n.Name, strconv.Itoa(int(n.Vni)), n.Device, strings.Join(n.Addresses, ","), strconv.Itoa(int(n.Mtu)),
+		}, a.counted(n)...)...)
 	}
 	return t.flush()
 }
@@ -258,7 +269,9 @@ func (a *app) printNetworks(node []*overlaydv1.Network, cluster []*overlaydv1.Cl
 			here[n.NetworkId] = n
 		}
 	}
-	columns := append([]column{left("NETWORK"), right("VNI"), left("FROM").or(4), left("SUBNET"), right("ENDPOINTS"), left("DEVICE").or(2), right("MTU")}, a.countedColumns()...)
+	columns := append([]column{
+		left("NETWORK"), right("VNI"), left("FROM").or(4), left("SUBNET"), right("ENDPOINTS"), left("DEVICE").or(2), right("MTU"),
+	}, a.countedColumns()...)
 	t := a.newTable(append(columns, left("ENCRYPTED").or(1))...)
 	t.none = "No networks yet: overlayctl network create NAME makes one."
 	for _, n := range cluster {
@@ -267,7 +280,9 @@ func (a *app) printNetworks(node []*overlaydv1.Network, cluster []*overlaydv1.Cl
 			device, mtu, counts = h.Device, strconv.Itoa(int(h.Mtu)), a.counted(h)
 			delete(here, n.Id)
 		}
-		t.add(append([]string{n.Name, strconv.Itoa(int(n.Vni)), "cluster", strings.Join(n.Subnets, ","), count(n.Endpoints), device, mtu}, append(counts, yesNo(n.Encrypted))...)...)
+		t.add(append([]string{
+			n.Name, strconv.Itoa(int(n.Vni)), "cluster", strings.Join(n.Subnets, ","), count(n.Endpoints), device, mtu,
+		}, append(counts, yesNo(n.Encrypted))...)...)
 	}
 	for _, n := range node {
 		from := "config"
@@ -277,7 +292,9 @@ func (a *app) printNetworks(node []*overlaydv1.Network, cluster []*overlaydv1.Cl
 			}
 			from = "cluster" // just removed from the cluster
 		}
-		t.add(append([]string{n.Name, strconv.Itoa(int(n.Vni)), from, strings.Join(n.Addresses, ","), "", n.Device, strconv.Itoa(int(n.Mtu))}, append(a.counted(n), yesNo(n.Encrypted))...)...)
+		t.add(append([]string{
+			n.Name, strconv.Itoa(int(n.Vni)), from, strings.Join(n.Addresses, ","), "", n.Device, strconv.Itoa(int(n.Mtu)),
+		}, append(a.counted(n), yesNo(n.Encrypted))...)...)
 	}
 	return t.flush()
 }
@@ -293,8 +310,10 @@ func (a *app) networkInspectCommand() *cobra.Command {
 			return a.ask(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				res, err := c.GetNetwork(ctx, &overlaydv1.GetNetworkRequest{Network: args[0]})
 				if kind, _ := api.Info(err); kind == api.NotFound {
-					if all, listErr := c.ListNetworks(ctx, &overlaydv1.ListNetworksRequest{}); listErr == nil && hasName(all.Networks, args[0]) {
-						return fmt.Errorf("the network %s is in the configuration of this host, not in the cluster: see overlayctl network ls -o wide", args[0])
+					all, listErr := c.ListNetworks(ctx, &overlaydv1.ListNetworksRequest{})
+					if listErr == nil && hasName(all.Networks, args[0]) {
+						return fmt.Errorf("the network %s is in the configuration of this host, not in the cluster: "+
+							"see overlayctl network ls -o wide", args[0])
 					}
 				}
 				if err != nil {

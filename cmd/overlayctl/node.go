@@ -44,7 +44,10 @@ func (a *app) nodeListCommand() *cobra.Command {
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return request(cmd, a, callTimeout, (*api.Client).ListNodes, &overlaydv1.ListNodesRequest{}, func(res *overlaydv1.ListNodesResponse) error { return a.printNodes(res, f) })
+			req := &overlaydv1.ListNodesRequest{}
+			return request(cmd, a, callTimeout, (*api.Client).ListNodes, req, func(res *overlaydv1.ListNodesResponse) error {
+				return a.printNodes(res, f)
+			})
 		},
 	}
 	f = addFilter(cmd, new(overlaydv1.Node))
@@ -62,13 +65,15 @@ func (a *app) printNodes(res *overlaydv1.ListNodesResponse, f *filter) error {
 	if a.output.data() {
 		return a.printMessage(res)
 	}
-	t := a.newTable(left("ID").or(4), left("NAME"), left("STATUS"), left("AVAILABILITY").or(2), left("MANAGER STATUS"), left("ADDRESS").or(3), right("ENDPOINTS").or(1))
+	t := a.newTable(left("ID").or(4), left("NAME"), left("STATUS"), left("AVAILABILITY").or(2),
+		left("MANAGER STATUS"), left("ADDRESS").or(3), right("ENDPOINTS").or(1))
 	for _, n := range res.Nodes {
 		id := n.Id
 		if n.Self {
 			id += " *"
 		}
-		t.add(id, n.Name, capital(n.Status), capital(n.Availability), capital(n.ManagerStatus), strings.Join(n.Addresses, ","), count(n.Endpoints))
+		t.add(id, n.Name, capital(n.Status), capital(n.Availability), capital(n.ManagerStatus),
+			strings.Join(n.Addresses, ","), count(n.Endpoints))
 		if n.Problem != "" {
 			t.note(n.Problem)
 		}
@@ -165,7 +170,11 @@ func (a *app) nodeUpdateCommand(verb, short, long, sentence string, change *over
 		ValidArgsFunction: positions(a.completeNode()),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.change(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				res, err := c.UpdateNode(ctx, &overlaydv1.UpdateNodeRequest{Node: args[0], Role: change.Role, Availability: change.Availability})
+				res, err := c.UpdateNode(ctx, &overlaydv1.UpdateNodeRequest{
+					Node:         args[0],
+					Role:         change.Role,
+					Availability: change.Availability,
+				})
 				if err != nil {
 					return err
 				}
@@ -198,7 +207,8 @@ func (a *app) warnOfFewManagers(ctx context.Context, c *api.Client) error {
 	if left > 2 {
 		return nil
 	}
-	_, err = fmt.Fprintf(a.stdout, "The cluster now has %s: if one fails, nothing can be changed until it is back.\n", plural(left, "manager"))
+	_, err = fmt.Fprintf(a.stdout, "The cluster now has %s: if one fails, nothing can be changed until it is back.\n",
+		plural(left, "manager"))
 	return err
 }
 
@@ -232,7 +242,12 @@ of the node's addresses again, as init and join do.`,
 				if err := p.supported(ctx, c); err != nil {
 					return err
 				}
-				res, err := c.UpdateNode(ctx, &overlaydv1.UpdateNodeRequest{Node: node, Name: p.name, Advertise: p.advertise, Underlay: p.underlay})
+				res, err := c.UpdateNode(ctx, &overlaydv1.UpdateNodeRequest{
+					Node:      node,
+					Name:      p.name,
+					Advertise: p.advertise,
+					Underlay:  p.underlay,
+				})
 				if err != nil {
 					return err
 				}
@@ -241,15 +256,18 @@ of the node's addresses again, as init and join do.`,
 					if err != nil {
 						return err
 					}
-					return a.answer(res, "The allowed underlay of %s is %s.", res.GetNode().GetName(), allowedText(status.GetStatus().GetUnderlay().GetAllowed()))
+					return a.answer(res, "The allowed underlay of %s is %s.",
+						res.GetNode().GetName(), allowedText(status.GetStatus().GetUnderlay().GetAllowed()))
 				}
 				return a.answer(res, "%s is reached at %s.", res.GetNode().GetName(), strings.Join(res.GetNode().GetAddresses(), ", "))
 			})
 		},
 	}
-	cmd.Flags().StringSliceVar(&p.advertise, "advertise", nil, "`address` at which other hosts reach it, or auto; give several in order of preference")
+	cmd.Flags().StringSliceVar(&p.advertise, "advertise", nil,
+		"`address` at which other hosts reach it, or auto; give several in order of preference")
 	cmd.Flags().StringVar(&p.name, "name", "", "new `name`")
-	cmd.Flags().StringSliceVar(&p.underlay, "underlay", nil, "`interface` or prefix that its traffic must not leave, or any, or auto; may be repeated")
+	cmd.Flags().StringSliceVar(&p.underlay, "underlay", nil,
+		"`interface` or prefix that its traffic must not leave, or any, or auto; may be repeated")
 	completeFlag(cmd, "underlay", completeNothing())
 	completeFlag(cmd, "advertise", completeNothing())
 	completeFlag(cmd, "name", completeNothing())

@@ -39,7 +39,8 @@ On a terminal, a line below a peer says why its traffic takes the slow path, and
 }
 
 func (a *app) printPeers(res *overlaydv1.ListPeersResponse) error {
-	t := a.newTable(left("PEER"), left("VIA").or(5), left("FROM").or(4), left("DEVICE").or(6), right("UNDERLAY MTU").or(2), right("PATH MTU"), right("OVERHEAD").or(1), right("OVERLAY MTU").or(7), left("NETWORKS").or(3), right("HEARD"), left("STATE"))
+	t := a.newTable(left("PEER"), left("VIA").or(5), left("FROM").or(4), left("DEVICE").or(6), right("UNDERLAY MTU").or(2),
+		right("PATH MTU"), right("OVERHEAD").or(1), right("OVERLAY MTU").or(7), left("NETWORKS").or(3), right("HEARD"), left("STATE"))
 	t.none = "No peers yet: this host shares no network with another one."
 	for _, p := range res.Peers {
 		state, heard := "ok", ""
@@ -56,7 +57,8 @@ func (a *app) printPeers(res *overlaydv1.ListPeersResponse) error {
 		} else if long {
 			state = "not heard"
 		}
-		t.add(p.Address, p.RemoteAddress, p.LocalAddress, p.Device, size(p.UnderlayMtu), size(p.PathMtu), size(p.Overhead), size(p.OverlayMtu), strings.Join(p.Networks, ","), heard, state)
+		t.add(p.Address, p.RemoteAddress, p.LocalAddress, p.Device, size(p.UnderlayMtu), size(p.PathMtu),
+			size(p.Overhead), size(p.OverlayMtu), strings.Join(p.Networks, ","), heard, state)
 		if long && problem != "" {
 			t.note(problem)
 		}
@@ -74,7 +76,8 @@ func lossText(l *overlaydv1.PathLoss) string {
 		facts = append(facts, fmt.Sprintf("%.1f%% loss", 100*l.Ratio))
 	}
 	if l.GetDeadSourcePorts() > 0 {
-		facts = append(facts, fmt.Sprintf("%d of %d source ports lead into a dead path, and flows avoid them", l.DeadSourcePorts, l.SourcePorts))
+		facts = append(facts, fmt.Sprintf("%d of %d source ports lead into a dead path, and flows avoid them",
+			l.DeadSourcePorts, l.SourcePorts))
 	}
 	return strings.Join(facts, "; ")
 }

@@ -163,7 +163,8 @@ driver, and prints them on the standard error.`,
 }
 
 func (a *app) printPolicies(res *overlaydv1.ListPoliciesResponse) error {
-	t := a.newTable(left("NETWORK"), left("NAME"), left("SOURCE"), left("MODE"), left("SELECT"), right("SELECTED"), left("INGRESS"), left("EGRESS"))
+	t := a.newTable(left("NETWORK"), left("NAME"), left("SOURCE"), left("MODE"), left("SELECT"),
+		right("SELECTED"), left("INGRESS"), left("EGRESS"))
 	t.none = "No policies: all containers of a network reach each other. See overlayctl policy apply --help."
 	for _, p := range res.Policies {
 		allows := func(direction string, rules []string) string {
@@ -172,7 +173,8 @@ func (a *app) printPolicies(res *overlaydv1.ListPoliciesResponse) error {
 			}
 			return cmp.Or(strings.Join(rules, "; "), "none")
 		}
-		t.add(p.Network, p.Name, p.Source, p.Mode, p.Select, fmt.Sprint(p.Selected), allows("ingress", p.Ingress), allows("egress", p.Egress))
+		t.add(p.Network, p.Name, p.Source, p.Mode, p.Select, fmt.Sprint(p.Selected), allows("ingress", p.Ingress),
+			allows("egress", p.Egress))
 	}
 	if err := t.flush(); err != nil {
 		return err
@@ -254,7 +256,15 @@ func (a *app) printDenials(res *overlaydv1.ListDenialsResponse) error {
 		if d.Audit {
 			verdict = d.Direction + " would be denied"
 		}
-		cells := []string{d.Network, cmp.Or(d.SourceName, d.Source), cmp.Or(d.DestinationName, d.Destination), d.Port, verdict, count(d.Packets), strings.Join(d.Policies, ", ")}
+		cells := []string{
+			d.Network,
+			cmp.Or(d.SourceName, d.Source),
+			cmp.Or(d.DestinationName, d.Destination),
+			d.Port,
+			verdict,
+			count(d.Packets),
+			strings.Join(d.Policies, ", "),
+		}
 		if cluster {
 			cells = slices.Insert(cells, 0, d.GetNode())
 		}
@@ -267,9 +277,11 @@ func (a *app) printDenials(res *overlaydv1.ListDenialsResponse) error {
 	var warnings []string
 	switch {
 	case res.Incomplete && cluster:
-		warnings = append(warnings, "a node has more denials than it has sent: run this command there; `overlayctl drops --cluster` counts all")
+		warnings = append(warnings,
+			"a node has more denials than it has sent: run this command there; `overlayctl drops --cluster` counts all")
 	case res.Incomplete:
-		warnings = append(warnings, "the kernel's record may be full, so newer kinds of packets may be missing: `overlayctl drops` counts all denials")
+		warnings = append(warnings,
+			"the kernel's record may be full, so newer kinds of packets may be missing: `overlayctl drops` counts all denials")
 	}
 	if res.Cluster.GetWithheld() {
 		warnings = append(warnings, "a worker does not see other nodes' denials on encrypted networks: run this command on a manager")

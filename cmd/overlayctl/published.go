@@ -53,7 +53,8 @@ func portWarnings(specs []string, e *overlaydv1.Endpoint) (warnings []string) {
 		switch {
 		case err != nil || !p.Address.IsValid():
 		case !slices.ContainsFunc(e.GetIps(), sameFamily):
-			warnings = append(warnings, fmt.Sprintf("%v is not reachable, because the endpoint has no address of that family: leave the address out", p))
+			warnings = append(warnings,
+				fmt.Sprintf("%v is not reachable, because the endpoint has no address of that family: leave the address out", p))
 		case p.Address == netip.IPv6Loopback():
 			warnings = append(warnings, fmt.Sprintf("%v is not reachable, because the kernel routes nothing from ::1: use 127.0.0.1", p))
 		}

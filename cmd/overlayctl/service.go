@@ -32,7 +32,8 @@ and addresses=LIST. With addresses=none the ports are closed.`,
 		Args:              atMost("the name or ID of a network"),
 		ValidArgsFunction: positions(a.completeClusterNetwork()),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return request(cmd, a, callTimeout, (*api.Client).ListServices, &overlaydv1.ListServicesRequest{Network: strings.Join(args, "")}, a.printServices)
+			return request(cmd, a, callTimeout, (*api.Client).ListServices,
+				&overlaydv1.ListServicesRequest{Network: strings.Join(args, "")}, a.printServices)
 		},
 	}
 	a.addOutput(cmd, formatWide)
@@ -56,7 +57,8 @@ func (a *app) printServices(res *overlaydv1.ListServicesResponse) error {
 				ready = append(ready, cmp.Or(r.Ips...))
 			}
 		}
-		t.add(s.Name, s.Network, strings.Join(s.Ips, ","), published(s), fmt.Sprintf("%d/%d", len(ready), len(s.Replicas)), strings.Join(ready, ","))
+		t.add(s.Name, s.Network, strings.Join(s.Ips, ","), published(s), fmt.Sprintf("%d/%d", len(ready), len(s.Replicas)),
+			strings.Join(ready, ","))
 	}
 	return t.flush()
 }
@@ -90,9 +92,12 @@ func (a *app) serviceReplicasCommand() *cobra.Command {
 		Args:              exactly("the name of a service"),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return request(cmd, a, callTimeout, (*api.Client).ListServices, &overlaydv1.ListServicesRequest{}, func(res *overlaydv1.ListServicesResponse) error {
+			req := &overlaydv1.ListServicesRequest{}
+			return request(cmd, a, callTimeout, (*api.Client).ListServices, req, func(res *overlaydv1.ListServicesResponse) error {
 				name := strings.ToLower(args[0])
-				res.Services = slices.DeleteFunc(res.Services, func(s *overlaydv1.Service) bool { return s.Name != name && !slices.Contains(s.Aliases, name) })
+				res.Services = slices.DeleteFunc(res.Services, func(s *overlaydv1.Service) bool {
+					return s.Name != name && !slices.Contains(s.Aliases, name)
+				})
 				if len(res.Services) == 0 {
 					return fmt.Errorf("there is no service %q: see overlayctl service ls", args[0])
 				} else if a.output.data() {

@@ -52,7 +52,8 @@ func (a *app) serveUI(cmd *cobra.Command, port uint16) error {
 	if err != nil {
 		return fmt.Errorf("serve the page: %w", err)
 	}
-	if _, err := fmt.Fprintf(a.stdout, "Open this address in a browser; Ctrl-C ends it:\n\n  http://%s%s\n\n", ln.Addr(), page.Path()); err != nil {
+	const prompt = "Open this address in a browser; Ctrl-C ends it:\n\n  http://%s%s\n\n"
+	if _, err := fmt.Fprintf(a.stdout, prompt, ln.Addr(), page.Path()); err != nil {
 		_ = ln.Close()
 		return err
 	}

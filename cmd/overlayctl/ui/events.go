@@ -20,7 +20,13 @@ const (
 )
 
 // periods are those that the page offers.
-var periods = map[string]time.Duration{"10m": 10 * time.Minute, "1h": time.Hour, "6h": 6 * time.Hour, "24h": 24 * time.Hour, "7d": 7 * 24 * time.Hour}
+var periods = map[string]time.Duration{
+	"10m": 10 * time.Minute,
+	"1h":  time.Hour,
+	"6h":  6 * time.Hour,
+	"24h": 24 * time.Hour,
+	"7d":  7 * 24 * time.Hour,
+}
 
 // timeline is what happened in a period. Times are milliseconds since 1970, by the daemon's clock.
 type timeline struct {
@@ -97,7 +103,14 @@ func lanesOf(res *overlaydv1.ListEventsResponse, from, to time.Time) *timeline {
 
 func eventOf(e *overlaydv1.Event, nodes []string) event {
 	return event{
-		ID: e.Id, Hosts: nodes, Severity: e.Severity, Text: e.Text, Start: e.StartTime.AsTime().UnixMilli(), End: e.EndTime.AsTime().UnixMilli(),
-		Lasted: e.Duration.AsDuration().Seconds(), Times: e.Occurrences, Ongoing: e.Ongoing,
+		ID:       e.Id,
+		Hosts:    nodes,
+		Severity: e.Severity,
+		Text:     e.Text,
+		Start:    e.StartTime.AsTime().UnixMilli(),
+		End:      e.EndTime.AsTime().UnixMilli(),
+		Lasted:   e.Duration.AsDuration().Seconds(),
+		Times:    e.Occurrences,
+		Ongoing:  e.Ongoing,
 	}
 }

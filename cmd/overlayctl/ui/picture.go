@@ -137,7 +137,14 @@ func draw(res *overlaydv1.GetLiveResponse) (*picture, error) {
 	l := &layout{Self: lone, Member: len(res.Nodes) > 0, Hosts: []host{}, Networks: []network{}, Containers: []container{}}
 	byAddress := map[string]string{}
 	for _, n := range res.Nodes {
-		h := host{ID: n.Id, Name: n.Name, State: n.Status, Role: n.Role, Drained: n.Availability == api.AvailabilityDrain, Problem: n.Problem}
+		h := host{
+			ID:      n.Id,
+			Name:    n.Name,
+			State:   n.Status,
+			Role:    n.Role,
+			Drained: n.Availability == api.AvailabilityDrain,
+			Problem: n.Problem,
+		}
 		if n.ManagerStatus == api.ManagerLeader {
 			h.Role = n.ManagerStatus
 		}
@@ -221,7 +228,13 @@ func count(f *overlaydv1.Figures, byAddress map[string]string) hostStats {
 			continue // it has left the cluster
 		}
 		one := path{
-			To: to, State: p.State, Device: p.UnderlayMtu, MTU: p.PathMtu, RTT: p.Rtt.AsDuration().Seconds() * 1000, Sent: p.BytesOut, Problem: p.Problem,
+			To:      to,
+			State:   p.State,
+			Device:  p.UnderlayMtu,
+			MTU:     p.PathMtu,
+			RTT:     p.Rtt.AsDuration().Seconds() * 1000,
+			Sent:    p.BytesOut,
+			Problem: p.Problem,
 		}
 		if l := p.Loss; l != nil {
 			one.Loss, one.Lossy = &l.Ratio, l.Lossy

@@ -31,7 +31,8 @@ var files embed.FS
 
 const (
 	// policy lets the page use its own files and nothing else.
-	policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+	policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; " +
+		"base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 
 	headerTime = 10 * time.Second
 	askTime    = 20 * time.Second // timeout for a daemon request, which may query all nodes
@@ -122,7 +123,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.Set("Cache-Control", "no-store")
 	switch {
 	case !local(r.Host):
-		http.Error(w, "This page is served to 127.0.0.1 and localhost only. From another machine, use a tunnel: ssh -L.", http.StatusForbidden)
+		http.Error(w, "This page is served to 127.0.0.1 and localhost only. From another machine, use a tunnel: ssh -L.",
+			http.StatusForbidden)
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
 		http.Error(w, "This page is read-only.", http.StatusMethodNotAllowed)
 	case len(r.URL.Path) < len(s.prefix) || subtle.ConstantTimeCompare([]byte(r.URL.Path[:len(s.prefix)]), []byte(s.prefix)) != 1:
@@ -192,7 +194,13 @@ func (s *Server) diagnose(ctx context.Context) ([]finding, error) {
 	out := []finding{}
 	for _, f := range res.Findings {
 		out = append(out, finding{
-			Weight: f.Weight, Host: merge.List(merge.Nodes(f)), Hosts: merge.Nodes(f), CutOff: f.CutOff, Problem: f.Problem, Effect: f.Effect, Remedy: f.Remedy,
+			Weight:  f.Weight,
+			Host:    merge.List(merge.Nodes(f)),
+			Hosts:   merge.Nodes(f),
+			CutOff:  f.CutOff,
+			Problem: f.Problem,
+			Effect:  f.Effect,
+			Remedy:  f.Remedy,
 		})
 	}
 	return out, nil
@@ -216,7 +224,14 @@ func (s *Server) explain(ctx context.Context, q url.Values) (*explanation, error
 	}
 	out := &explanation{Outcome: res.Outcome, Verdict: verdict.Of(res, " at "+res.To), Steps: []step{}}
 	for _, x := range res.Steps {
-		out.Steps = append(out.Steps, step{Host: x.Node, Place: x.Place, Outcome: x.Outcome, Decision: x.Decision, Reason: x.Reason, Remedy: x.Remedy})
+		out.Steps = append(out.Steps, step{
+			Host:     x.Node,
+			Place:    x.Place,
+			Outcome:  x.Outcome,
+			Decision: x.Decision,
+			Reason:   x.Reason,
+			Remedy:   x.Remedy,
+		})
 	}
 	return out, nil
 }

@@ -85,7 +85,12 @@ func talks(res *overlaydv1.GetLiveResponse, name func(*overlaydv1.Endpoint) stri
 	out := []*talk{}
 	for _, host := range res.Figures {
 		for _, f := range host.Flows {
-			k := ends{cmp.Or(names[[2]string{f.Network, f.Client}], f.Client), cmp.Or(names[[2]string{f.Network, f.Server}], f.Server), f.Port, f.Network}
+			k := ends{
+				cmp.Or(names[[2]string{f.Network, f.Client}], f.Client),
+				cmp.Or(names[[2]string{f.Network, f.Server}], f.Server),
+				f.Port,
+				f.Network,
+			}
 			if sums[k] == nil {
 				sums[k] = &talk{ends: k, Policies: []string{}}
 				out = append(out, sums[k])
@@ -94,7 +99,8 @@ func talks(res *overlaydv1.GetLiveResponse, name func(*overlaydv1.Endpoint) stri
 		}
 	}
 	slices.SortFunc(out, func(a, b *talk) int {
-		return cmp.Or(cmp.Compare(b.Denied, a.Denied), cmp.Compare(b.Drops, a.Drops), cmp.Compare(b.Sent+b.Received, a.Sent+a.Received), cmp.Compare(a.Client+a.Server+a.Port, b.Client+b.Server+b.Port))
+		return cmp.Or(cmp.Compare(b.Denied, a.Denied), cmp.Compare(b.Drops, a.Drops),
+			cmp.Compare(b.Sent+b.Received, a.Sent+a.Received), cmp.Compare(a.Client+a.Server+a.Port, b.Client+b.Server+b.Port))
 	})
 	return out[:min(len(out), maxTalks)]
 }
