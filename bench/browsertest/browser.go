@@ -214,12 +214,19 @@ func (b *Browser) Until(what string, holds func() (ok bool, state string)) {
 // Size sets the viewport size and the colour scheme.
 func (b *Browser) Size(width, height int, dark bool) {
 	b.t.Helper()
-	b.Call("Emulation.setDeviceMetricsOverride", map[string]any{"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 500}, nil)
+	b.Call("Emulation.setDeviceMetricsOverride", map[string]any{
+		"width":             width,
+		"height":            height,
+		"deviceScaleFactor": 1,
+		"mobile":            width < 500,
+	}, nil)
 	scheme := "light"
 	if dark {
 		scheme = "dark"
 	}
-	b.Call("Emulation.setEmulatedMedia", map[string]any{"features": []any{map[string]string{"name": "prefers-color-scheme", "value": scheme}}}, nil)
+	b.Call("Emulation.setEmulatedMedia", map[string]any{
+		"features": []any{map[string]string{"name": "prefers-color-scheme", "value": scheme}},
+	}, nil)
 }
 
 // Press presses and releases a key.
@@ -247,7 +254,13 @@ func (b *Browser) Picture(name string) {
 		CSSContentSize struct{ Width, Height float64 }
 	}
 	b.Call("Page.getLayoutMetrics", nil, &page)
-	clip := map[string]any{"x": 0, "y": 0, "width": page.CSSContentSize.Width, "height": min(page.CSSContentSize.Height, pictureHeight), "scale": 1}
+	clip := map[string]any{
+		"x":      0,
+		"y":      0,
+		"width":  page.CSSContentSize.Width,
+		"height": min(page.CSSContentSize.Height, pictureHeight),
+		"scale":  1,
+	}
 	b.Call("Page.captureScreenshot", map[string]any{"captureBeyondViewport": true, "clip": clip}, &shot)
 	if err := os.WriteFile(filepath.Join(dir, name+".png"), shot.Data, 0o644); err != nil {
 		b.t.Fatal(err)

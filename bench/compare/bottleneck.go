@@ -36,13 +36,15 @@ func bottlenecks(r *report.Report, sender, receiver *overlaydv1.BenchHost, rate 
 		return nil
 	}
 	if loss := e.median(overlaydName, lossWorkload, lossMetric); loss >= lossy {
-		e.add("loss", "Run overlayctl doctor --cluster, and look for errors in ip -s link on both hosts. Until the path is fixed, sysctl net.ipv4.tcp_congestion_control=bbr suffers least.",
+		e.add("loss", "Run overlayctl doctor --cluster, and look for errors in ip -s link on both hosts. "+
+			"Until the path is fixed, sysctl net.ipv4.tcp_congestion_control=bbr suffers least.",
 			"Loss. The path drops %.1f %% of the packets even when it is idle, and TCP slows down for that.", loss)
 	}
 	_, busiest := e.busiest(fourFlows)
 	switch {
 	case rate > 0 && best >= near*rate:
-		e.add("rate", "Raise --rate, or leave it out.", "The rate limit. overlayd reaches %v of payload within the %v that you allowed.", best, rate)
+		e.add("rate", "Raise --rate, or leave it out.", "The rate limit. overlayd reaches %v of payload within the %v that you allowed.",
+			best, rate)
 	case busiest < saturated && len(e.found) > 0: // the loss explains it
 		e.mtu()
 	case e.linkFull(busiest):
@@ -57,7 +59,8 @@ func bottlenecks(r *report.Report, sender, receiver *overlaydv1.BenchHost, rate 
 		case e.core(fourFlows) || len(e.found) > 0:
 		case e.behind():
 			e.add("link", "Ask whether the network polices UDP. If it does not, repeat with a longer --warmup and --duration.",
-				"Probably the path, for the VXLAN port only. overlayd reaches %v and other traffic more, although no core is saturated.", best)
+				"Probably the path, for the VXLAN port only. overlayd reaches %v and other traffic more, although no core is saturated.",
+				best)
 		default:
 			e.link()
 		}
@@ -126,7 +129,8 @@ func (e *evidence) link() {
 	if h := e.hosts[0]; h.Shaper != "" {
 		fix = fmt.Sprintf("Raise the rate of the %s qdisc on %s: see tc qdisc show dev %s.", h.Shaper, h.Node, printable.Shell(h.Device))
 	} else if h := e.atLineRate(); h != nil {
-		fix = fmt.Sprintf("%s on %s runs at %v. Check the negotiated speed with ethtool %s, or use a faster link.", h.Device, h.Node, bitRate(h.Speed), printable.Shell(h.Device))
+		fix = fmt.Sprintf("%s on %s runs at %v. Check the negotiated speed with ethtool %s, or use a faster link.",
+			h.Device, h.Node, bitRate(h.Speed), printable.Shell(h.Device))
 	}
 	beside := ""
 	if bare := e.best(underlayName); bare > 0 {
@@ -146,7 +150,8 @@ func (e *evidence) oneFlow() {
 func (e *evidence) fastPath() {
 	for _, h := range e.hosts {
 		if h.NoFastPath != "" {
-			e.add("fast_path", "Check the keys disable and underlay.checksum, the flag --disable, and the kernel: it must be as new as Debian 12's. overlayctl status there shows the result.",
+			e.add("fast_path", "Check the keys disable and underlay.checksum, the flag --disable, and the kernel: "+
+				"it must be as new as Debian 12's. overlayctl status there shows the result.",
 				"No fast path on %s: %s. Its packets go through userspace.", h.Node, h.NoFastPath)
 		}
 	}
@@ -173,7 +178,8 @@ func (e *evidence) offloads() {
 			fix = "The driver cannot turn that on. Use a larger MTU, or another network card."
 		}
 		if off != nil {
-			e.add("offload", fix, "An offload. %s on %s has %s off, so the CPU handles each frame by itself.", h.Device, h.Node, strings.Join(off, ", "))
+			e.add("offload", fix, "An offload. %s on %s has %s off, so the CPU handles each frame by itself.",
+				h.Device, h.Node, strings.Join(off, ", "))
 		}
 	}
 }
@@ -206,8 +212,10 @@ func (e *evidence) core(workload string) (found bool) {
 	if device := printable.Shell(h.Device); workload == oneFlow {
 		fix = "One flow stays on one core: use several connections, or a larger MTU."
 	} else if cores < 1.5 {
-		fix = fmt.Sprintf("Spread the flows over the cores of %s: raise the queues with ethtool -L %s, and hash UDP ports with ethtool -N %[2]s rx-flow-hash udp4 sdfn.", h.Node, device)
+		fix = fmt.Sprintf("Spread the flows over the cores of %s: "+
+			"raise the queues with ethtool -L %s, and hash UDP ports with ethtool -N %[2]s rx-flow-hash udp4 sdfn.", h.Node, device)
 	}
-	e.add("core", fix, "The CPU. In %s, the busiest core of %s is %.0f %% busy, and the host uses %.1f cores in all.", workload, h.Node, percent, cores)
+	e.add("core", fix, "The CPU. In %s, the busiest core of %s is %.0f %% busy, and the host uses %.1f cores in all.",
+		workload, h.Node, percent, cores)
 	return true
 }

@@ -38,7 +38,15 @@ func bulk(name string, flows int, direction load.Direction) workload {
 		},
 		run: func(ctx context.Context, s *contenderLab, t timing) ([]float64, error) {
 			p := s.path
-			return measureBulk(ctx, load.TCPConfig{From: p.from, To: p.to, Address: p.address, Direction: direction, Flows: flows, Translated: s.inside != nil}, t, nil)
+			config := load.TCPConfig{
+				From:       p.from,
+				To:         p.to,
+				Address:    p.address,
+				Direction:  direction,
+				Flows:      flows,
+				Translated: s.inside != nil,
+			}
+			return measureBulk(ctx, config, t, nil)
 		},
 	}
 }
@@ -86,8 +94,9 @@ func peers(name string, count int) workload {
 	return workload{
 		help: fmt.Sprintf("total TCP throughput to %d peers, 1 flow each", count),
 		Workload: report.Workload{
-			Name:    name,
-			About:   fmt.Sprintf("TCP from one host to %d others at the same time, 1 flow to each, over one bridge: the sum of the payload received", count),
+			Name: name,
+			About: fmt.Sprintf("TCP from one host to %d others at the same time, 1 flow to each, over one bridge: "+
+				"the sum of the payload received", count),
 			Metrics: bulkMetrics(),
 		},
 		scenario: func(c *contender) testbed.Scenario {

@@ -62,7 +62,8 @@ func Command() *cobra.Command {
 			"three minutes. Without either flag, the full matrix runs in a lab for half an hour. A lab needs root\n" +
 			"and an idle machine.\n\n" + describeChoice(),
 		Example: "  overlayctl bench --to host2 --html bench.html\n  overlayctl bench --to host2 --rate 200M\n" +
-			"  overlayctl bench --to host2 --loaded\n  overlayctl bench --overview --wires card,vm --loaded\n  overlayctl bench --json bench.json",
+			"  overlayctl bench --to host2 --loaded\n  overlayctl bench --overview --wires card,vm --loaded\n" +
+			"  overlayctl bench --json bench.json",
 		Args: cobra.NoArgs,
 		PreRunE: func(cmd *cobra.Command, _ []string) (err error) {
 			measure, err = s.prepare(cmd)
@@ -80,19 +81,27 @@ func Command() *cobra.Command {
 	f.Uint16Var(&s.port, "port", defaultPort, "with --to: TCP and UDP `port` of the other node for the bare underlay")
 	f.Uint16Var(&s.kernelPort, "kernel-port", defaultKernelPort, "with --to: UDP `port` of both nodes for the kernel's VXLAN device")
 	f.BoolVar(&s.overview, "overview", false, "measure containers in a lab with a simulated NIC, and print a summary")
-	f.StringSliceVar(&s.wires, "wires", []string{wireCard.name}, "with --overview: `names` of the simulated links: card, a NIC with offloads, and vm, which lacks tunnel and UDP segmentation offload")
-	f.BoolVar(&s.loaded, "loaded", false, "with --to and --overview: also measure latency under load from a bulk flow, which uses "+loadedCongestion+" unless you give --congestion-control")
+	f.StringSliceVar(&s.wires, "wires", []string{wireCard.name}, "with --overview: `names` of the simulated links: "+
+		"card, a NIC with offloads, and vm, which lacks tunnel and UDP segmentation offload")
+	f.BoolVar(&s.loaded, "loaded", false, "with --to and --overview: also measure latency under load from a bulk flow, which uses "+
+		loadedCongestion+" unless you give --congestion-control")
 	f.BoolVar(&s.local, "local-paths", false,
 		"with --overview: also measure egress, a published port and two containers of one host, beside a plain bridge")
 	f.StringVar(&s.rival, "rival", rivalNone, "with --overview: compare the encrypted network with the tunnel of this `name`: "+
 		"wireguard (the kernel's), nebula, wireguard-go, or auto for the first that is installed")
-	f.StringSliceVar(&s.Contenders, "contenders", []string{wordDefault}, "`names` of the contenders, separated by commas; their baselines are added")
+	f.StringSliceVar(&s.Contenders, "contenders", []string{wordDefault},
+		"`names` of the contenders, separated by commas; their baselines are added")
 	f.StringSliceVar(&s.Workloads, "workloads", nil, "`names` of the workloads, separated by commas (default all)")
-	f.IntVar(&s.Rounds, "rounds", matrixPace.rounds, fmt.Sprintf("number of repetitions of each measurement; %d with --overview", overviewPace.rounds))
-	f.DurationVar(&s.Duration, "duration", matrixPace.duration, fmt.Sprintf("length of each measurement; %v with --to and --overview", nodePace.duration))
-	f.DurationVar(&s.Warmup, "warmup", matrixPace.warmup, fmt.Sprintf("unmeasured traffic before each measurement; %v or more with --to and --overview", nodePace.warmup))
-	f.StringVar(&s.Congestion, "congestion-control", "", "`name` of the TCP congestion control, such as cubic or bbr (default: this machine's)")
-	f.BoolVar(&s.quick, "quick", false, fmt.Sprintf("%d round of %v after a warm-up of %v, as a smoke test", quickPace.rounds, quickPace.duration, quickPace.warmup))
+	f.IntVar(&s.Rounds, "rounds", matrixPace.rounds,
+		fmt.Sprintf("number of repetitions of each measurement; %d with --overview", overviewPace.rounds))
+	f.DurationVar(&s.Duration, "duration", matrixPace.duration,
+		fmt.Sprintf("length of each measurement; %v with --to and --overview", nodePace.duration))
+	f.DurationVar(&s.Warmup, "warmup", matrixPace.warmup,
+		fmt.Sprintf("unmeasured traffic before each measurement; %v or more with --to and --overview", nodePace.warmup))
+	f.StringVar(&s.Congestion, "congestion-control", "",
+		"`name` of the TCP congestion control, such as cubic or bbr (default: this machine's)")
+	f.BoolVar(&s.quick, "quick", false,
+		fmt.Sprintf("%d round of %v after a warm-up of %v, as a smoke test", quickPace.rounds, quickPace.duration, quickPace.warmup))
 	f.StringVar(&s.json, "json", "", "write the results to this `file`")
 	f.StringVar(&s.html, "html", "", "write a self-contained page with plots to this `file`")
 	f.BoolVar(&s.check, "check", false, "exit with 1 if a floor or limit of the full matrix is missed or not measured")
@@ -130,7 +139,8 @@ func (s *settings) prepare(cmd *cobra.Command) (_ func(context.Context) (*report
 	case s.port == s.kernelPort:
 		return nil, errors.New("--port and --kernel-port are the same: choose two ports")
 	case v.seconds() > maxNodeRun.Seconds():
-		return nil, fmt.Errorf("this run would take %.0f minutes, and --to allows %.0f: use fewer rounds, fewer workloads or a shorter duration", math.Ceil(v.seconds()/60), maxNodeRun.Minutes())
+		return nil, fmt.Errorf("this run would take %.0f minutes, and --to allows %.0f: "+
+			"use fewer rounds, fewer workloads or a shorter duration", math.Ceil(v.seconds()/60), maxNodeRun.Minutes())
 	}
 	socket, err := f.GetString("socket")
 	return func(ctx context.Context) (*report.Report, error) {
@@ -206,7 +216,8 @@ func (s *settings) run(ctx context.Context, cmd *cobra.Command, measure func(con
 		err = errors.Join(err, fmt.Errorf("%d measurements failed; see \"Not measured\" in the output", n))
 	}
 	if missed, all := r.Missed(); s.check && missed > 0 {
-		err = errors.Join(err, fmt.Errorf("%d of %d floors and limits were missed or not measured; see \"Floors and limits\" in the output", missed, all))
+		err = errors.Join(err, fmt.Errorf("%d of %d floors and limits were missed or not measured; see \"Floors and limits\" in the output",
+			missed, all))
 	}
 	return err
 }

@@ -31,12 +31,21 @@ func (w *wire) address(n byte) netip.Prefix {
 // The wires.
 var (
 	wireOffload = wire{name: "offload", about: "wire with tunnel offload, as a veth is by default"}
-	wireBare    = wire{name: "bare", about: "wire without tunnel offload", help: ", on an uplink without tunnel offload", offloads: map[string]bool{"tunnel": false}}
-	wireIPv6    = wire{name: "ipv6", about: "wire with tunnel offload and IPv6 between the hosts", help: ", over an IPv6 underlay", ipv6: true}
-	wireCard    = wire{name: "card", about: "bridge that delivers single frames to devices with GRO, as network cards do",
+	wireBare    = wire{
+		name:     "bare",
+		about:    "wire without tunnel offload",
+		help:     ", on an uplink without tunnel offload",
+		offloads: map[string]bool{"tunnel": false},
+	}
+	wireIPv6 = wire{name: "ipv6", about: "wire with tunnel offload and IPv6 between the hosts", help: ", over an IPv6 underlay", ipv6: true}
+	wireCard = wire{name: "card", about: "bridge that delivers single frames to devices with GRO, as network cards do",
 		help: ", on a simulated NIC: MTU-sized frames and GRO", card: true}
-	wireVM = wire{name: "vm", about: "wire that carries single frames, from uplinks without tunnel or UDP segmentation offload, as on many cloud VMs",
-		card: true, offloads: map[string]bool{"tunnel": false, "uso": false, "tx-gso-list": false}}
+	wireVM = wire{
+		name:     "vm",
+		about:    "wire that carries single frames, from uplinks without tunnel or UDP segmentation offload, as on many cloud VMs",
+		card:     true,
+		offloads: map[string]bool{"tunnel": false, "uso": false, "tx-gso-list": false},
+	}
 )
 
 // contender is one way to join two hosts.
@@ -70,8 +79,22 @@ const (
 func contenders() []contender {
 	out := []contender{
 		{name: "veth", about: "no overlay, the wire itself", wire: wireOffload, baseline: kernelName, byDefault: true},
-		{name: kernelName, about: "the kernel's vxlan device", wire: wireOffload, kind: testbed.Kernel, baseline: kernelName, byDefault: true},
-		{name: overlaydName, about: "overlayd with all that this kernel can do", wire: wireOffload, kind: testbed.Overlayd, baseline: kernelName, byDefault: true},
+		{
+			name:      kernelName,
+			about:     "the kernel's vxlan device",
+			wire:      wireOffload,
+			kind:      testbed.Kernel,
+			baseline:  kernelName,
+			byDefault: true,
+		},
+		{
+			name:      overlaydName,
+			about:     "overlayd with all that this kernel can do",
+			wire:      wireOffload,
+			kind:      testbed.Overlayd,
+			baseline:  kernelName,
+			byDefault: true,
+		},
 		{name: "overlayd-water", about: "overlayd with the portable TAP backend, one frame a read", wire: wireOffload,
 			kind: testbed.Overlayd, disable: []string{vtep.FeatureTAPVNet}, baseline: kernelName, byDefault: true},
 		{name: "overlayd-busy-poll", about: "overlayd whose workers look on for 100 us before they sleep (busy_poll)", wire: wireOffload,
@@ -87,16 +110,61 @@ func contenders() []contender {
 	return append(out,
 		contender{name: kernelContainers, about: "containers on a bridge with the kernel's vxlan device", wire: wireOffload,
 			kind: testbed.Kernel, containers: true, baseline: kernelContainers, byDefault: true},
-		contender{name: overlaydContainers, about: "containers of a cluster of overlayd, with all that this kernel can do", wire: wireOffload,
-			kind: testbed.Overlayd, containers: true, baseline: kernelContainers, byDefault: true},
+		contender{
+			name:       overlaydContainers,
+			about:      "containers of a cluster of overlayd, with all that this kernel can do",
+			wire:       wireOffload,
+			kind:       testbed.Overlayd,
+			containers: true,
+			baseline:   kernelContainers,
+			byDefault:  true,
+		},
 		contender{name: overlaydEncrypted, about: "containers of a cluster of overlayd, on an encrypted network", wire: wireOffload,
 			kind: testbed.Overlayd, containers: true, encrypted: true, baseline: kernelContainers, byDefault: true},
-		contender{name: kernelBareName, about: "the kernel's vxlan device, on a wire without tunnel offload", wire: wireBare, kind: testbed.Kernel, baseline: kernelBareName, byDefault: true},
-		contender{name: overlaydBare, about: "overlayd with all that this kernel can do, on a wire without tunnel offload", wire: wireBare, kind: testbed.Overlayd, baseline: kernelBareName, byDefault: true},
-		contender{name: kernelIPv6, about: "the kernel's vxlan device, over IPv6", wire: wireIPv6, kind: testbed.Kernel, baseline: kernelIPv6},
-		contender{name: "overlayd-ipv6", about: "overlayd with all that this kernel can do, over IPv6", wire: wireIPv6, kind: testbed.Overlayd, baseline: kernelIPv6},
-		contender{name: kernelCard, about: "the kernel's vxlan device, receiving as from a network card", wire: wireCard, kind: testbed.Kernel, baseline: kernelCard},
-		contender{name: "overlayd-card", about: "overlayd with all that this kernel can do, receiving as from a network card", wire: wireCard, kind: testbed.Overlayd, baseline: kernelCard})
+		contender{
+			name:      kernelBareName,
+			about:     "the kernel's vxlan device, on a wire without tunnel offload",
+			wire:      wireBare,
+			kind:      testbed.Kernel,
+			baseline:  kernelBareName,
+			byDefault: true,
+		},
+		contender{
+			name:      overlaydBare,
+			about:     "overlayd with all that this kernel can do, on a wire without tunnel offload",
+			wire:      wireBare,
+			kind:      testbed.Overlayd,
+			baseline:  kernelBareName,
+			byDefault: true,
+		},
+		contender{
+			name:     kernelIPv6,
+			about:    "the kernel's vxlan device, over IPv6",
+			wire:     wireIPv6,
+			kind:     testbed.Kernel,
+			baseline: kernelIPv6,
+		},
+		contender{
+			name:     "overlayd-ipv6",
+			about:    "overlayd with all that this kernel can do, over IPv6",
+			wire:     wireIPv6,
+			kind:     testbed.Overlayd,
+			baseline: kernelIPv6,
+		},
+		contender{
+			name:     kernelCard,
+			about:    "the kernel's vxlan device, receiving as from a network card",
+			wire:     wireCard,
+			kind:     testbed.Kernel,
+			baseline: kernelCard,
+		},
+		contender{
+			name:     "overlayd-card",
+			about:    "overlayd with all that this kernel can do, receiving as from a network card",
+			wire:     wireCard,
+			kind:     testbed.Overlayd,
+			baseline: kernelCard,
+		})
 }
 
 // Keywords that select several contenders.

@@ -19,7 +19,8 @@ func packets(name string, size, flows int) workload {
 	if flows > 1 {
 		from = fmt.Sprintf("%d flows", flows)
 	}
-	return stream(name, fmt.Sprintf("UDP, %s of datagrams with %d bytes, sent as fast as the sender can, many in one call: thousands a second, and what was lost", from, size),
+	return stream(name, fmt.Sprintf("UDP, %s of datagrams with %d bytes, sent as fast as the sender can, many in one call: "+
+		"thousands a second, and what was lost", from, size),
 		fmt.Sprintf("UDP packet rate and loss, %d bytes, %s, batched sends", size, from),
 		load.UDPConfig{Size: size, Flows: flows})
 }
@@ -31,7 +32,8 @@ func plain(name string, size int, rate float64) workload {
 	if rate > 0 {
 		pace, limit = fmt.Sprintf("%.0f a second", rate), fmt.Sprintf(" at %.0f packets/s", rate)
 	}
-	return stream(name, fmt.Sprintf("UDP, 1 flow of datagrams with %d bytes, %s, one in each call: thousands a second, and what was lost", size, pace),
+	return stream(name, fmt.Sprintf("UDP, 1 flow of datagrams with %d bytes, %s, one in each call: thousands a second, and what was lost",
+		size, pace),
 		fmt.Sprintf("UDP packet rate and loss, %d bytes, 1 flow%s, one datagram per system call", size, limit),
 		load.UDPConfig{Size: size, Rate: rate, Plain: true})
 }

@@ -84,7 +84,8 @@ func connectBurst(name string, count, containers int) workload {
 		help: fmt.Sprintf("SYN loss under SNAT: %d connections from %d containers to one external port", count, containers),
 		Workload: report.Workload{
 			Name: name,
-			About: fmt.Sprintf("TCP, %d connections from %d containers to one address and port outside of their network, as fast as they go: how many took 1 or 3 s, as when a SYN is lost, and packets dropped for want of a port",
+			About: fmt.Sprintf("TCP, %d connections from %d containers to one address and port outside of their network, "+
+				"as fast as they go: how many took 1 or 3 s, as when a SYN is lost, and packets dropped for want of a port",
 				count, containers),
 			Metrics: []report.Metric{
 				{Name: "connections", Title: "OPENED k/s", Unit: "k/s", Better: report.More, Compared: true, Digits: 2},
@@ -111,7 +112,9 @@ func connectBurst(name string, count, containers int) workload {
 			if r.Opened == 0 {
 				return nil, errNothing
 			}
-			return []float64{r.Rate() / 1e3, float64(r.Took1s), float64(r.Took3s), float64(r.Failed), float64(collided[1] - collided[0])}, nil
+			return []float64{
+				r.Rate() / 1e3, float64(r.Took1s), float64(r.Took3s), float64(r.Failed), float64(collided[1] - collided[0]),
+			}, nil
 		},
 	}
 }

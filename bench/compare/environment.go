@@ -43,7 +43,8 @@ func checkCongestion(name string) error {
 		return fmt.Errorf("the kernel has no congestion control %q: it has %s; others are modules, such as tcp_%s, which modprobe loads",
 			name, strings.Join(lists["available"], ", "), name)
 	case !slices.Contains(lists["allowed"], name):
-		return fmt.Errorf("the kernel keeps the congestion control %q from network namespaces other than the first: allow it with sysctl net.ipv4.tcp_allowed_congestion_control=%q",
+		return fmt.Errorf("the kernel keeps the congestion control %q from network namespaces other than the first: "+
+			"allow it with sysctl net.ipv4.tcp_allowed_congestion_control=%q",
 			name, strings.Join(append(lists["allowed"], name), " "))
 	}
 	return nil

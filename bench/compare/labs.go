@@ -137,7 +137,13 @@ func (s *contenderLab) addKernelContainer(host, peer *testbed.Host, number int) 
 	if err != nil {
 		return err
 	}
-	t := benchhost.Tunnel{Local: host.Underlay()[0].Addr(), Remote: peer.Underlay()[0].Addr(), VNI: networkVNI, MTU: int(size), Port: int(header.VXLANPort)}
+	t := benchhost.Tunnel{
+		Local:  host.Underlay()[0].Addr(),
+		Remote: peer.Underlay()[0].Addr(),
+		VNI:    networkVNI,
+		MTU:    int(size),
+		Port:   int(header.VXLANPort),
+	}
 	return host.Do(func() error {
 		c, err := benchhost.NewContainer(t, addressOf(number))
 		if err == nil {

@@ -37,7 +37,14 @@ func roundTrips(name string, busy bool) workload {
 
 func measureRoundTrips(ctx context.Context, p path, t timing) ([]float64, error) {
 	l, err := afterWarmup(t, func(d time.Duration) (load.Latency, error) {
-		return load.RoundTrip(ctx, load.RoundTripConfig{From: p.from, To: p.to, Address: p.address, Transport: load.OverTCP, Size: 1, Duration: d})
+		return load.RoundTrip(ctx, load.RoundTripConfig{
+			From:      p.from,
+			To:        p.to,
+			Address:   p.address,
+			Transport: load.OverTCP,
+			Size:      1,
+			Duration:  d,
+		})
 	})
 	if err != nil {
 		return nil, err
@@ -63,9 +70,11 @@ func connections() workload {
 	return workload{
 		help: "TCP connection rate, one at a time",
 		Workload: report.Workload{
-			Name:    "connect",
-			About:   "TCP connections opened one after the other: thousands a second",
-			Metrics: []report.Metric{{Name: "connections", Title: "OPENED k/s", Unit: "k/s", Better: report.More, Compared: true, Digits: 2}},
+			Name:  "connect",
+			About: "TCP connections opened one after the other: thousands a second",
+			Metrics: []report.Metric{
+				{Name: "connections", Title: "OPENED k/s", Unit: "k/s", Better: report.More, Compared: true, Digits: 2},
+			},
 		},
 		run: func(ctx context.Context, s *contenderLab, t timing) ([]float64, error) {
 			p := s.path

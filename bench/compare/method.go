@@ -18,25 +18,36 @@ func (p *plan) method() report.Method {
 		Quiet:    p.quiet().Seconds(),
 		Notes: []string{
 			fmt.Sprintf("Rounds: %d. Each takes the workloads one after the other and, within each, all contenders in turn. "+
-				"Shown are the median and the extremes of the rounds. x KERNEL is the median as a multiple of that of the kernel's device on the same wire, attached in the same way, of this run.", p.Rounds),
-			"Each contender has two network namespaces of its own at the two ends of one veth, without a router or a bridge in between, or at a bridge if its wire says so. " +
-				"All are up during the whole run; one at a time has traffic. Those with containers have one on each host, joined by a veth to a bridge in a namespace " +
+				"Shown are the median and the extremes of the rounds. x KERNEL is the median as a multiple "+
+				"of that of the kernel's device on the same wire, attached in the same way, of this run.", p.Rounds),
+			"Each contender has two network namespaces of its own at the two ends of one veth, " +
+				"without a router or a bridge in between, or at a bridge if its wire says so. " +
+				"All are up during the whole run; one at a time has traffic. " +
+				"Those with containers have one on each host, joined by a veth to a bridge in a namespace " +
 				"that also has the vxlan device or the TAP.",
-			fmt.Sprintf("Measured for %v each time, after %v of the same traffic that is left out: in TCP in the same connections, so that no slow start is measured. "+
+			fmt.Sprintf("Measured for %v each time, after %v of the same traffic that is left out: "+
+				"in TCP in the same connections, so that no slow start is measured. "+
 				"Resolution of addresses and learning are over before.", p.duration, p.warmup),
-			"TCP is the payload that reached the receiving program between two looks at the running flows. UDP is sent without segmentation offload, " +
-				"and without a limit unless one is named; AT RECEIVER is the part of all that was lost in the receiving program's own socket, behind the contender.",
+			"TCP is the payload that reached the receiving program between two looks at the running flows. " +
+				"UDP is sent without segmentation offload, " +
+				"and without a limit unless one is named; " +
+				"AT RECEIVER is the part of all that was lost in the receiving program's own socket, behind the contender.",
 			"Round trips are whole ones, there and back.",
-			fmt.Sprintf("Daemons are watched for %v without traffic before the first round. Memory is what was resident of the process at most during a workload, in any round.", p.quiet()),
-			"The traffic is made and counted on the same cores, by overlayctl. CPU seconds are those of the whole machine: of the generators, the contender, " +
-				"the kernel, and of whatever else runs. The kernel counts them in ticks of 10 ms, and what the hypervisor gave to others is not in them.",
+			fmt.Sprintf("Daemons are watched for %v without traffic before the first round. "+
+				"Memory is what was resident of the process at most during a workload, in any round.", p.quiet()),
+			"The traffic is made and counted on the same cores, by overlayctl. " +
+				"CPU seconds are those of the whole machine: of the generators, the contender, " +
+				"the kernel, and of whatever else runs. " +
+				"The kernel counts them in ticks of 10 ms, and what the hypervisor gave to others is not in them.",
 		},
 	}
 	if slices.ContainsFunc(p.workloads, func(w workload) bool { return w.scenario != nil }) {
-		m.Notes = append(m.Notes, "For "+scenarioNames(p.workloads)+" hosts of their own are made for each measurement and removed after it. The first is the one that is measured.")
+		m.Notes = append(m.Notes, "For "+scenarioNames(p.workloads)+
+			" hosts of their own are made for each measurement and removed after it. The first is the one that is measured.")
 	}
 	if slices.ContainsFunc(p.workloads, func(w workload) bool { return w.outside }) {
-		m.Notes = append(m.Notes, "Where containers speak to a host outside of their network, "+kernelContainers+" has them on a bridge of their host, with a rule that masquerades, as Docker makes them.")
+		m.Notes = append(m.Notes, "Where containers speak to a host outside of their network, "+kernelContainers+
+			" has them on a bridge of their host, with a rule that masquerades, as Docker makes them.")
 	}
 	return m
 }

@@ -137,7 +137,10 @@ func (v *overview) leaveOut(workload string) {
 // request returns a load that takes a share of the duration.
 func (v *overview) request(kind overlaydv1.BenchLoad_Kind, share float64) *overlaydv1.BenchLoad {
 	return &overlaydv1.BenchLoad{
-		Kind: kind, Duration: durationpb.New(time.Duration(share * float64(v.Duration))), Warmup: durationpb.New(v.Warmup), CongestionControl: v.Congestion,
+		Kind:              kind,
+		Duration:          durationpb.New(time.Duration(share * float64(v.Duration))),
+		Warmup:            durationpb.New(v.Warmup),
+		CongestionControl: v.Congestion,
 	}
 }
 
@@ -172,9 +175,11 @@ func (v *overview) run(ctx context.Context, hosts hostPair) (*report.Report, err
 		fmt.Sprintf("Rounds: %d. Each runs every workload with all contenders in turn. Figures are medians.", v.Rounds),
 		fmt.Sprintf("Bulk TCP is measured for %v after a warm-up of %v. The other workloads are shorter.", v.Duration, v.Warmup),
 		"CPU time is that of the whole machine, including the traffic generator and all other programs.",
-		"Bulk TCP writes 256 KB at a time, as iperf3 -l 256K does. With its default of 128 KB, iperf3 is slower where the CPU is the limit.",
+		"Bulk TCP writes 256 KB at a time, as iperf3 -l 256K does. " +
+			"With its default of 128 KB, iperf3 is slower where the CPU is the limit.",
 		"The two ends of UDP and of idle round trips stay on different cores, as with iperf3 -A or taskset. The UDP receiver has an 8 MB " +
-			"buffer, so it may lose less than iperf3. Round trips are whole ones, as with sockperf --full-rtt, which otherwise prints half.",
+			"buffer, so it may lose less than iperf3. " +
+			"Round trips are whole ones, as with sockperf --full-rtt, which otherwise prints half.",
 	}}
 	r.Warnings = append(r.Warnings, v.warnings...)
 	r.Summarise()

@@ -97,7 +97,9 @@ func bulkLoad(flows int, separate bool) loadSpec {
 	l.add(report.Metric{Name: "retransmitted", Title: "RETRANSMITTED %", Unit: "%", Better: report.Less, Digits: 2}, sample.lostPercent)
 	machines := []struct{ suffix, title, headline string }{{"", "CPU s/GB", "CPU s/GB"}}
 	if separate {
-		machines = []struct{ suffix, title, headline string }{{sides[0], "sender CPU s/GB", "TX CPU s/GB"}, {sides[1], "receiver CPU s/GB", "RX CPU s/GB"}}
+		machines = []struct{ suffix, title, headline string }{
+			{sides[0], "sender CPU s/GB", "TX CPU s/GB"}, {sides[1], "receiver CPU s/GB", "RX CPU s/GB"},
+		}
 	}
 	for side, m := range machines {
 		cpu := report.Metric{Name: cpuPerGB + m.suffix, Title: m.title, Unit: "CPU seconds per 10^9 bytes", Better: report.Less, Digits: 3}
@@ -128,7 +130,14 @@ func loadedLoad(congestion string) loadSpec {
 	l := loadSpec{kind: overlaydv1.BenchLoad_KIND_LOADED_ROUND_TRIP, share: 1, flows: 1, congestion: congestion}
 	l.Name, l.About = loadedWorkload, "round trips of 64 bytes over TCP, in us, beside one bulk flow with "+congestion
 	l.addPercentiles(map[int]string{990: "LOADED p99"}, 990, 10, 100, 250, 500, 750, 900, 950)
-	l.add(report.Metric{Name: throughput, Title: "bulk Gb/s", Unit: "Gb/s", Better: report.More, Compared: true, Digits: 2}, sample.gigabits)
+	l.add(report.Metric{
+		Name:     throughput,
+		Title:    "bulk Gb/s",
+		Unit:     "Gb/s",
+		Better:   report.More,
+		Compared: true,
+		Digits:   2,
+	}, sample.gigabits)
 	return l
 }
 
@@ -136,7 +145,10 @@ func loadedLoad(congestion string) loadSpec {
 func (l *loadSpec) addPercentiles(headlines map[int]string, milles ...int) {
 	for _, mille := range milles {
 		l.add(report.Metric{
-			Name: "p" + strings.TrimSuffix(fmt.Sprintf("%03d", mille), "0"), Title: fmt.Sprintf("p%g us", float64(mille)/10), Unit: "us", Better: report.Less,
+			Name:     "p" + strings.TrimSuffix(fmt.Sprintf("%03d", mille), "0"),
+			Title:    fmt.Sprintf("p%g us", float64(mille)/10),
+			Unit:     "us",
+			Better:   report.Less,
 			Headline: headlines[mille],
 		}, func(s sample) float64 { return s.RoundTrips[mille*len(s.RoundTrips)/1000] })
 	}
@@ -145,7 +157,14 @@ func (l *loadSpec) addPercentiles(headlines map[int]string, milles ...int) {
 func connectLoad() loadSpec {
 	l := loadSpec{kind: overlaydv1.BenchLoad_KIND_CONNECT, share: 0.2}
 	l.Name, l.About = connectWorkload, "new TCP connections with one request and response each, one at a time"
-	l.add(report.Metric{Name: "connections", Title: "k/s", Unit: "k/s", Better: report.More, Digits: 2, Headline: "CONN k/s"}, sample.thousands)
+	l.add(report.Metric{
+		Name:     "connections",
+		Title:    "k/s",
+		Unit:     "k/s",
+		Better:   report.More,
+		Digits:   2,
+		Headline: "CONN k/s",
+	}, sample.thousands)
 	return l
 }
 
@@ -167,9 +186,20 @@ func sizeLoad(size int) loadSpec {
 	if size == 64 {
 		headline = "UDP kpps"
 	}
-	l.add(report.Metric{Name: "received", Title: "k packets/s", Unit: "k/s", Better: report.More, Compared: true, Headline: headline}, sample.thousands)
-	l.add(report.Metric{Name: "goodput", Title: "Gb/s", Unit: "Gb/s", Better: report.More, Digits: 3}, func(s sample) float64 { return s.Rate * float64(s.load.Size) * 8 / 1e9 })
+	l.add(report.Metric{
+		Name:     "received",
+		Title:    "k packets/s",
+		Unit:     "k/s",
+		Better:   report.More,
+		Compared: true,
+		Headline: headline,
+	}, sample.thousands)
+	l.add(report.Metric{Name: "goodput", Title: "Gb/s", Unit: "Gb/s", Better: report.More, Digits: 3}, func(s sample) float64 {
+		return s.Rate * float64(s.load.Size) * 8 / 1e9
+	})
 	l.add(report.Metric{Name: lossMetric, Title: "LOST %", Unit: "%", Better: report.Less, Digits: 2}, sample.lostPercent)
-	l.add(report.Metric{Name: "size", Title: "BYTES", Unit: "bytes", Better: report.More}, func(s sample) float64 { return float64(s.load.Size) })
+	l.add(report.Metric{Name: "size", Title: "BYTES", Unit: "bytes", Better: report.More}, func(s sample) float64 {
+		return float64(s.load.Size)
+	})
 	return l
 }

@@ -29,7 +29,8 @@ func localWorkloads() []string { return []string{oneFlow, roundTripWorkload, con
 // hide a part of the difference.
 func (v *overview) addLocalPaths() {
 	if !slices.ContainsFunc(v.loads, func(l loadSpec) bool { return slices.Contains(localWorkloads(), l.Name) }) {
-		v.warnings = append(v.warnings, "the local paths were not measured: add one of "+strings.Join(localWorkloads(), ", ")+" to --workloads.")
+		v.warnings = append(v.warnings,
+			"the local paths were not measured: add one of "+strings.Join(localWorkloads(), ", ")+" to --workloads.")
 		return
 	}
 	for _, g := range []report.Group{

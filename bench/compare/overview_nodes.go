@@ -55,7 +55,8 @@ func (p *nodePair) open(ctx context.Context, r *report.Report) (map[string]int, 
 	r.Environment.Wires = []report.Wire{{Name: wireCard.name, About: from.Device, MTU: int(from.PathMtu), Offloads: from.Offloads}}
 	o.Title, o.Overhead = fmt.Sprintf("From %s to %s", from.Node, to.Node), int(from.Overhead)
 	for _, h := range []*overlaydv1.BenchHost{from, to} {
-		o.Hosts = append(o.Hosts, fmt.Sprintf("%s: %s, %s with a path MTU of %d, overlayd %s", h.Node, h.Machine, h.Device, h.PathMtu, h.Version))
+		o.Hosts = append(o.Hosts,
+			fmt.Sprintf("%s: %s, %s with a path MTU of %d, overlayd %s", h.Node, h.Machine, h.Device, h.PathMtu, h.Version))
 	}
 	mtus := map[string]int{}
 	for _, name := range p.request.Contenders {
@@ -64,10 +65,12 @@ func (p *nodePair) open(ctx context.Context, r *report.Report) (map[string]int, 
 		case err == nil:
 			mtus[name] = int(min(from.Mtus[name], to.Mtus[name]))
 		case name == underlayName:
-			r.Warnings = append(r.Warnings, fmt.Sprintf("the underlay was not measured: %v. Let %s reach TCP and UDP port %d of %s, or choose another --port.",
-				err, from.Node, p.request.Port, to.Node))
+			r.Warnings = append(r.Warnings,
+				fmt.Sprintf("the underlay was not measured: %v. Let %s reach TCP and UDP port %d of %s, or choose another --port.",
+					err, from.Node, p.request.Port, to.Node))
 		case name == kernelName:
-			r.Warnings = append(r.Warnings, fmt.Sprintf("the kernel's VXLAN was not measured: %v. Open UDP port %d on both hosts, or set --kernel-port to the cluster's VXLAN port to share that.",
+			r.Warnings = append(r.Warnings, fmt.Sprintf("the kernel's VXLAN was not measured: %v. "+
+				"Open UDP port %d on both hosts, or set --kernel-port to the cluster's VXLAN port to share that.",
 				err, p.request.KernelPort))
 		default:
 			return nil, fmt.Errorf("the contender %s carries no traffic to %s (%v): run overlayctl doctor --cluster", name, to.Node, err)
@@ -93,7 +96,8 @@ func (p *nodePair) checkLoaded(ctx context.Context, r *report.Report) error {
 	if _, err := p.client.Measure(ctx, &overlaydv1.MeasureRequest{Load: l}); connect.CodeOf(err) != connect.CodeInvalidArgument {
 		return nil // openSession explains any other failure
 	}
-	const tooOld = "latency under load was not measured: the overlayd of this host is too old for it. Upgrade it to 0.4.0 or later and restart it, or run the benchmark on an upgraded node"
+	const tooOld = "latency under load was not measured: the overlayd of this host is too old for it. " +
+		"Upgrade it to 0.4.0 or later and restart it, or run the benchmark on an upgraded node"
 	v.leaveOut(loadedWorkload)
 	if len(v.loads) == 0 {
 		return errors.New(tooOld)
@@ -190,7 +194,8 @@ func (p *nodePair) measure(ctx context.Context, contender string, l *overlaydv1.
 }
 
 func (p *nodePair) conclude(r *report.Report) {
-	r.Method.Notes = append(r.Method.Notes, "The underlay and the kernel's device share the hosts with overlayd, so their packets pass its BPF programs and conntrack.")
+	r.Method.Notes = append(r.Method.Notes,
+		"The underlay and the kernel's device share the hosts with overlayd, so their packets pass its BPF programs and conntrack.")
 	r.Method.Notes = append(r.Method.Notes, p.missingOffloads()...)
 	r.Overview.Bottlenecks = bottlenecks(r, p.session.Sender, p.session.Receiver, p.view.rate)
 }

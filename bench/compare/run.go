@@ -84,9 +84,11 @@ func (p *plan) fit() error {
 			fitting = append(fitting, w)
 		case slices.Contains(p.Workloads, w.Name):
 			if w.outside {
-				return fmt.Errorf("the workload %s needs containers, and no selected contender has them: add %s", w.Name, overlaydContainers)
+				return fmt.Errorf("the workload %s needs containers, and no selected contender has them: add %s",
+					w.Name, overlaydContainers)
 			}
-			return fmt.Errorf("the workload %s needs hosts on the wire with tunnel offload, and no selected contender has them: add %s", w.Name, overlaydName)
+			return fmt.Errorf("the workload %s needs hosts on the wire with tunnel offload, and no selected contender has them: add %s",
+				w.Name, overlaydName)
 		}
 	}
 	p.workloads = fitting
@@ -105,7 +107,13 @@ func Run(ctx context.Context, o Options) (*report.Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &report.Report{Schema: report.Schema, Start: time.Now().UTC().Truncate(time.Second), Method: p.method(), Floors: floors(), Limits: limits()}
+	r := &report.Report{
+		Schema: report.Schema,
+		Start:  time.Now().UTC().Truncate(time.Second),
+		Method: p.method(),
+		Floors: floors(),
+		Limits: limits(),
+	}
 	for _, w := range p.workloads {
 		r.Workloads = append(r.Workloads, w.Workload)
 	}
@@ -192,7 +200,8 @@ func (p *plan) round(ctx context.Context, b *idleLabs, r *report.Report, round i
 
 // turn takes and records one measurement. An error aborts the run.
 func (p *plan) turn(ctx context.Context, b *idleLabs, r *report.Report, round int, w *workload, s *contenderLab) error {
-	say := fmt.Sprintf("round %d of %d  %-*s  %-*s ", round, p.Rounds, workloadWidth(p.workloads), w.Name, contenderWidth(p.contenders), s.name)
+	say := fmt.Sprintf("round %d of %d  %-*s  %-*s ",
+		round, p.Rounds, workloadWidth(p.workloads), w.Name, contenderWidth(p.contenders), s.name)
 	values, err := p.measureOnce(ctx, b, w, s)
 	if ctx.Err() != nil {
 		return ctx.Err()

@@ -20,7 +20,8 @@ func showCommand() *cobra.Command {
 		Short: "Show a run that --json has saved, or compare two runs",
 		Long: "Show a run that --json has saved. With two files, compare the second run with the first, and say\n" +
 			"which differences exceed the noise.",
-		Example: "  overlayctl bench show bench.json\n  overlayctl bench show bench.json --html bench.html\n  overlayctl bench show before.json after.json",
+		Example: "  overlayctl bench show bench.json\n  overlayctl bench show bench.json --html bench.html\n" +
+			"  overlayctl bench show before.json after.json",
 		Args: func(_ *cobra.Command, args []string) error {
 			switch {
 			case len(args) < 1 || len(args) > 2:

@@ -40,7 +40,8 @@ func table(name string, macs int, rate float64) workload {
 		help: fmt.Sprintf("TCP throughput with %d FDB entries and %.0f MAC moves/s", macs, rate),
 		Workload: report.Workload{
 			Name: name,
-			About: fmt.Sprintf("TCP, 1 flow out of a host that has learned %d stations in %d networks, while %.0f a second of them move and announce it; ALONE is before they do",
+			About: fmt.Sprintf("TCP, 1 flow out of a host that has learned %d stations in %d networks, "+
+				"while %.0f a second of them move and announce it; ALONE is before they do",
 				macs, b.networks(), rate),
 			Metrics: []report.Metric{
 				{Name: throughput, Title: "Gb/s", Unit: "Gb/s", Better: report.More, Compared: true, Digits: 2},
@@ -174,7 +175,9 @@ type moveResult struct {
 }
 
 // measureMoving runs the flow while the MAC addresses move.
-func (b *bigTable) measureMoving(ctx context.Context, h *testbed.Host, flow load.TCPConfig, c load.StationsConfig, t timing) (out moveResult, err error) {
+func (b *bigTable) measureMoving(
+	ctx context.Context, h *testbed.Host, flow load.TCPConfig, c load.StationsConfig, t timing,
+) (out moveResult, err error) {
 	var sent load.StationsResult
 	move := func(ctx context.Context) (err error) {
 		sent, err = load.Stations(ctx, c)

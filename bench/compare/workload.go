@@ -104,7 +104,9 @@ func afterWarmup[R any](t timing, generate func(time.Duration) (R, error)) (R, e
 }
 
 // alongside calls measure while background runs. If background fails, the measurement is discarded.
-func alongside(ctx context.Context, background func(context.Context) error, measure func(context.Context) ([]float64, error)) ([]float64, error) {
+func alongside(
+	ctx context.Context, background func(context.Context) error, measure func(context.Context) ([]float64, error),
+) ([]float64, error) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	ended := make(chan error, 1)

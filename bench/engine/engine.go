@@ -99,7 +99,8 @@ func (e *Engine) Start(ctx context.Context, h *testbed.Host) error {
 		return fmt.Errorf("open the log of dockerd: %w", err)
 	}
 	defer log.Close()
-	cmd := exec.Command("dockerd", "--config-file", e.config(), "--data-root", e.dir+"/data", "--exec-root", e.dir+"/exec", "--pidfile", e.dir+"/pid",
+	cmd := exec.Command("dockerd", "--config-file", e.config(), "--data-root", e.dir+"/data",
+		"--exec-root", e.dir+"/exec", "--pidfile", e.dir+"/pid",
 		"--host", "unix://"+e.Socket(), "--containerd-namespace", e.driver, "--containerd-plugins-namespace", e.driver+"-p",
 		"--storage-driver", "vfs")
 	if !e.bridge {

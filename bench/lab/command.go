@@ -27,7 +27,8 @@ func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "lab",
 		Short: "Try the overlay on hosts made of network namespaces",
-		Long: "A lab has hosts in network namespaces, joined by a router, with an overlay on top. It needs no root:\nother users get namespaces of their own.\n\n" +
+		Long: "A lab has hosts in network namespaces, joined by a router, with an overlay on top. It needs no root:\n" +
+			"other users get namespaces of their own.\n\n" +
 			"SCENARIO is the path of a YAML file, or one of:\n" + describeScenarios(),
 	}
 	cmd.AddCommand(rootless(runCommand(), userns.New), rootless(upCommand(), openShared),
@@ -138,7 +139,8 @@ func upCommand() *cobra.Command {
 				return err
 			}
 			if hasEngines(&sc) {
-				return fmt.Errorf("%s has Docker engines, which end with the command that starts them: use %s run %[1]s", sc.Name, cmd.Parent().CommandPath())
+				return fmt.Errorf("%s has Docker engines, which end with the command that starts them: use %s run %[1]s",
+					sc.Name, cmd.Parent().CommandPath())
 			}
 			p := page.New(cmd.OutOrStdout())
 			start := time.Now()
@@ -285,7 +287,9 @@ func describe(l *testbed.Lab, p *page.Page) {
 	role := slices.Index(titles, "CLUSTER")
 	table := page.Rows{titles}
 	for _, h := range l.Hosts() {
-		first := []string{h.Name(), spaced(h.Spec().Underlay), strconv.Itoa(int(h.Spec().MTU)), h.Spec().Loss.String(), string(h.Spec().Cluster)}
+		first := []string{
+			h.Name(), spaced(h.Spec().Underlay), strconv.Itoa(int(h.Spec().MTU)), h.Spec().Loss.String(), string(h.Spec().Cluster),
+		}
 		for i := range l.Scenario().Networks {
 			n := &l.Scenario().Networks[i]
 			for _, s := range l.Stations(n.Name) {
@@ -317,7 +321,8 @@ func spaced[T fmt.Stringer](values []T) string { return strings.Trim(fmt.Sprint(
 
 // status prints the lab's state. It returns an error if a daemon has exited.
 func status(l *testbed.Lab, p *page.Page) error {
-	p.Printf("%s, up for %v\n%s\n\n", p.Style(page.Bold, l.Scenario().Name), time.Since(l.Created()).Round(time.Second), page.Wrap(l.Scenario().About, page.Width))
+	p.Printf("%s, up for %v\n%s\n\n",
+		p.Style(page.Bold, l.Scenario().Name), time.Since(l.Created()).Round(time.Second), page.Wrap(l.Scenario().About, page.Width))
 	if !l.Built() {
 		p.Printf("It is still starting, or its start was interrupted.\n\n")
 	}

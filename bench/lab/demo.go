@@ -85,7 +85,8 @@ func explainUp(sc *testbed.Scenario) string {
 	}
 	text.WriteString("These are the commands that run on them, each with the seconds since the start.")
 	if sc.HasCluster() {
-		text.WriteString(" DIR and SOCK are paths on each host, and TOKEN is the output of token show. A daemon waits for init or join. A container is a namespace, which gets its interface by endpoint add.")
+		text.WriteString(" DIR and SOCK are paths on each host, and TOKEN is the output of token show. " +
+			"A daemon waits for init or join. A container is a namespace, which gets its interface by endpoint add.")
 	}
 	return text.String()
 }
@@ -154,7 +155,8 @@ func (d *demo) ping(ctx context.Context, n *testbed.NetworkSpec, members []testb
 	if len(members) < 2 {
 		return nil
 	}
-	d.Section("Ping on "+n.Name, fmt.Sprintf("Each host pings every other %d times over the overlay. The table shows the fastest answer.", pingCount))
+	d.Section("Ping on "+n.Name,
+		fmt.Sprintf("Each host pings every other %d times over the overlay. The table shows the fastest answer.", pingCount))
 	for _, subnet := range n.Subnets {
 		titles := []string{"FROM \\ TO " + family(subnet.Addr())}
 		for _, to := range members {
@@ -180,14 +182,16 @@ func (d *demo) ping(ctx context.Context, n *testbed.NetworkSpec, members []testb
 					answered++
 					row = append(row, millis(r.Min))
 				} else {
-					fmt.Fprintf(&wrong, "; from %s to %s %d of %d, %d damaged%s", from.Name(), to.Name(), r.Received, r.Sent, r.Corrupt, because(err))
+					fmt.Fprintf(&wrong, "; from %s to %s %d of %d, %d damaged%s",
+						from.Name(), to.Name(), r.Received, r.Sent, r.Corrupt, because(err))
 					row = append(row, "none")
 				}
 			}
 			table.Add(row...)
 		}
 		d.Table(table)
-		d.check(answered == pairs, fmt.Sprintf("answers in all %d pairs %s", pairs, family(subnet.Addr())), fmt.Sprintf("answers in %d%s", answered, wrong.String()))
+		d.check(answered == pairs, fmt.Sprintf("answers in all %d pairs %s", pairs, family(subnet.Addr())),
+			fmt.Sprintf("answers in %d%s", answered, wrong.String()))
 	}
 	return nil
 }
@@ -212,7 +216,8 @@ func (d *demo) tcp(ctx context.Context, n *testbed.NetworkSpec, members []testbe
 		return nil
 	}
 	a, b := members[0], members[len(members)-1]
-	d.Section("TCP on "+n.Name, fmt.Sprintf("One flow in each direction for %v; then %d MB each way at once, compared by SHA-256.", tcpTime, verifyBytes>>20))
+	d.Section("TCP on "+n.Name,
+		fmt.Sprintf("One flow in each direction for %v; then %d MB each way at once, compared by SHA-256.", tcpTime, verifyBytes>>20))
 	table := page.Rows{{"FROM", "TO", " THROUGHPUT", " MSS", " SENT AGAIN"}}
 	var errs []error
 	for _, dir := range []load.Direction{load.Forward, load.Reverse} {
@@ -245,7 +250,8 @@ func (d *demo) udp(ctx context.Context, n *testbed.NetworkSpec, members []testbe
 		return nil
 	}
 	a, b := members[0], members[len(members)-1]
-	d.Section("UDP on "+n.Name, fmt.Sprintf("%s datagrams a second of %d bytes for %v each way, then %d of %s bytes, which the sender has to fragment. Each has a sequence number and a checksum in its payload.",
+	d.Section("UDP on "+n.Name, fmt.Sprintf("%s datagrams a second of %d bytes for %v each way, "+
+		"then %d of %s bytes, which the sender has to fragment. Each has a sequence number and a checksum in its payload.",
 		grouped(udpRate), udpSize, udpTime, bigCount, grouped(bigSize)))
 	table := page.Rows{{"FROM", "TO", " BYTES", " SENT", " RECEIVED", " LOST", " REORDERED", " TWICE", " CORRUPT"}}
 	lossy := float64(a.Host.Spec().Loss+b.Host.Spec().Loss) / 1e6
@@ -272,11 +278,13 @@ func (d *demo) udp(ctx context.Context, n *testbed.NetworkSpec, members []testbe
 		if c.Size == udpSize || lossy == 0 { // losing one fragment loses the whole datagram
 			most = max(most, r.Loss())
 		}
-		table.Add(from.Name(), to.Name(), grouped(uint64(c.Size)), grouped(r.Sent), grouped(r.Received), percent(r.Loss()), grouped(r.Reordered), grouped(r.Duplicate), grouped(r.Corrupt))
+		table.Add(from.Name(), to.Name(), grouped(uint64(c.Size)), grouped(r.Sent), grouped(r.Received),
+			percent(r.Loss()), grouped(r.Reordered), grouped(r.Duplicate), grouped(r.Corrupt))
 	}
 	d.Table(table)
 	err := errors.Join(errs...)
 	d.check(err == nil && corrupt == 0 && most <= limit,
-		fmt.Sprintf("no more than %s lost, nothing corrupt", percent(limit)), fmt.Sprintf("%s lost at most, %d corrupt%s", percent(most), corrupt, because(err)))
+		fmt.Sprintf("no more than %s lost, nothing corrupt", percent(limit)),
+		fmt.Sprintf("%s lost at most, %d corrupt%s", percent(most), corrupt, because(err)))
 	return nil
 }

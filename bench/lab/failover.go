@@ -28,7 +28,9 @@ func (d *demo) failover(ctx context.Context) error {
 	if n == nil {
 		return nil
 	}
-	d.Section("The leader dies", fmt.Sprintf("Two containers exchange %d datagrams a second. The daemon of a third host, which leads the cluster, is killed. No datagram may be lost, another manager has to take over, and changes have to work again.", streamRate))
+	d.Section("The leader dies",
+		fmt.Sprintf("Two containers exchange %d datagrams a second. The daemon of a third host, which leads the cluster, is killed. "+
+			"No datagram may be lost, another manager has to take over, and changes have to work again.", streamRate))
 	leader, err := d.findLeader(ctx)
 	if err != nil {
 		return err
@@ -62,7 +64,8 @@ func (d *demo) failover(ctx context.Context) error {
 	intact := said.Corrupt == 0 && said.Duplicate == 0
 	d.check(serr == nil && allArrived && intact,
 		fmt.Sprintf("nothing lost, damaged or duplicated from %s to %s in these %.0f s", from.Name(), to.Name(), said.SendTime.Seconds()),
-		fmt.Sprintf("%s of %s datagrams arrive, %d damaged, %d duplicated%s", grouped(said.Received), grouped(said.Sent), said.Corrupt, said.Duplicate, because(serr)))
+		fmt.Sprintf("%s of %s datagrams arrive, %d damaged, %d duplicated%s",
+			grouped(said.Received), grouped(said.Sent), said.Corrupt, said.Duplicate, because(serr)))
 	return nil
 }
 
@@ -78,7 +81,8 @@ func (d *demo) findLeader(ctx context.Context) (*testbed.Host, error) {
 	if err != nil {
 		return nil, err
 	}
-	d.check(true, fmt.Sprintf("%d managers that vote, of which %d may be lost", want, (want-1)/2), fmt.Sprintf("%d that vote, led by %s", testbed.Voters(st), st.GetLeader()))
+	d.check(true, fmt.Sprintf("%d managers that vote, of which %d may be lost", want, (want-1)/2),
+		fmt.Sprintf("%d that vote, led by %s", testbed.Voters(st), st.GetLeader()))
 	return d.lab.Host(st.GetLeader()), nil
 }
 
@@ -114,7 +118,8 @@ func (d *demo) replaceLeader(ctx context.Context, leader *testbed.Host, from, to
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	d.check(err == nil && r.Received > 0, fmt.Sprintf("%s to reach %s on the new network", a.Name(), b.Name()), fmt.Sprintf("%d of %d pings answered%s", r.Received, r.Sent, because(err)))
+	d.check(err == nil && r.Received > 0, fmt.Sprintf("%s to reach %s on the new network", a.Name(), b.Name()),
+		fmt.Sprintf("%d of %d pings answered%s", r.Received, r.Sent, because(err)))
 	return nil
 }
 
@@ -135,7 +140,8 @@ func (d *demo) restartLeader(ctx context.Context, h *testbed.Host, from testbed.
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		d.check(err == nil, s.Name()+" to be reached again", fmt.Sprintf("an answer after %.1f s%s", time.Since(start).Seconds(), because(err)))
+		d.check(err == nil, s.Name()+" to be reached again",
+			fmt.Sprintf("an answer after %.1f s%s", time.Since(start).Seconds(), because(err)))
 	}
 	out, err := h.Overlayctl(ctx, "node", "ls")
 	if err != nil {

@@ -40,7 +40,14 @@ func readView(ctx context.Context, h *testbed.Host) (*view, error) {
 	if err := cmp.Or(statusErr, peersErr, dropsErr, err); err != nil {
 		return nil, err
 	}
-	v := &view{host: h, status: status.Status, networks: networks, peers: peers.Peers, drops: drops.Drops, fdb: map[string][]*overlaydv1.FDBEntry{}}
+	v := &view{
+		host:     h,
+		status:   status.Status,
+		networks: networks,
+		peers:    peers.Peers,
+		drops:    drops.Drops,
+		fdb:      map[string][]*overlaydv1.FDBEntry{},
+	}
 	for _, n := range networks {
 		for e, err := range c.FDB(ctx, n.Name) {
 			if err != nil {
@@ -84,7 +91,8 @@ func (d *demo) inspect(ctx context.Context) error {
 			return ctx.Err()
 		}
 		if err != nil {
-			d.check(false, "overlayd of "+h.Name()+" to answer", fmt.Sprintf("ask the overlayd of %s: %s%s", h.Name(), api.Message(err), h.LogTail()))
+			d.check(false, "overlayd of "+h.Name()+" to answer",
+				fmt.Sprintf("ask the overlayd of %s: %s%s", h.Name(), api.Message(err), h.LogTail()))
 			continue
 		}
 		views = append(views, v)
@@ -102,7 +110,8 @@ func (d *demo) inspect(ctx context.Context) error {
 }
 
 func (d *demo) showMTU(views []*view) {
-	d.Section("MTU", "overlayd probes the path MTU to each peer. A network gets the smallest one, minus the encapsulation overhead. No configuration is needed.")
+	d.Section("MTU", "overlayd probes the path MTU to each peer. A network gets the smallest one, minus the encapsulation overhead. "+
+		"No configuration is needed.")
 	table := page.Rows{{"HOST", "NETWORK", " MTU", "PEER", " UNDERLAY", " PATH", " OVERHEAD", " FITS"}}
 	paths, fit := 0, 0
 	var wrong strings.Builder
@@ -270,7 +279,9 @@ func (v *view) entries(network string, owners map[string]testbed.Station) (lines
 
 func (d *demo) showCounters(views []*view) {
 	d.Section("Counters", "Frames since the daemon started. Each frame that comes in goes out or counts as dropped.")
-	table := page.Rows{{"HOST", "NETWORK", " FROM TAP", " FROM UNDERLAY", " CREATED", "", " TO TAP", " TO UNDERLAY", " DROPPED", " MISSING"}}
+	table := page.Rows{
+		{"HOST", "NETWORK", " FROM TAP", " FROM UNDERLAY", " CREATED", "", " TO TAP", " TO UNDERLAY", " DROPPED", " MISSING"},
+	}
 	var wrong strings.Builder
 	for _, v := range views {
 		for _, n := range v.networks {
@@ -279,19 +290,24 @@ func (d *demo) showCounters(views []*view) {
 			if lost != 0 {
 				fmt.Fprintf(&wrong, "; %d missing of %s on %s", lost, n.Name, v.host.Name())
 			}
-			table.Add(v.host.Name(), n.Name, grouped(k.GetTapIn().GetFrames()), grouped(k.GetUnderlayIn().GetFrames()), grouped(k.GetFramesCreated()), "=",
-				grouped(k.GetTapOut().GetFrames()), grouped(k.GetUnderlayOut().GetFrames()), grouped(k.GetFramesDropped()), fmt.Sprint(lost))
+			table.Add(v.host.Name(), n.Name, grouped(k.GetTapIn().GetFrames()), grouped(k.GetUnderlayIn().GetFrames()),
+				grouped(k.GetFramesCreated()), "=",
+				grouped(k.GetTapOut().GetFrames()), grouped(k.GetUnderlayOut().GetFrames()),
+				grouped(k.GetFramesDropped()), fmt.Sprint(lost))
 		}
 	}
 	d.Table(table)
-	d.check(wrong.Len() == 0, "in + created = out + dropped, and so nothing missing", fmt.Sprintf("%d balances%s", len(table)-1, cmp.Or(wrong.String(), ", nothing missing")))
+	d.check(wrong.Len() == 0, "in + created = out + dropped, and so nothing missing",
+		fmt.Sprintf("%d balances%s", len(table)-1, cmp.Or(wrong.String(), ", nothing missing")))
 	for _, v := range views {
 		if n := v.status.GetUnderlay().GetReceiveOverflow(); n > 0 {
-			d.Printf("  %s: the kernel dropped %s datagrams before overlayd saw them, because the receive buffer was full\n", v.host.Name(), grouped(n))
+			d.Printf("  %s: the kernel dropped %s datagrams before overlayd saw them, because the receive buffer was full\n",
+				v.host.Name(), grouped(n))
 		}
 		for _, n := range v.networks {
 			if n.TapOverflow > 0 {
-				d.Printf("  %s: the kernel dropped %s frames of %s before overlayd saw them, because the queue was full\n", v.host.Name(), grouped(n.TapOverflow), n.Device)
+				d.Printf("  %s: the kernel dropped %s frames of %s before overlayd saw them, because the queue was full\n",
+					v.host.Name(), grouped(n.TapOverflow), n.Device)
 			}
 		}
 		var off []string

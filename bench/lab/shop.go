@@ -70,11 +70,13 @@ func shopArchive(ctx context.Context) ([]byte, error) {
 		return nil, fmt.Errorf("list the libraries of %s with ldd: %w", program, err)
 	}
 	files := map[string][]byte{
-		"/tmp/":             nil,
-		"/etc/passwd":       []byte("root:x:0:0::/:\n"),
-		"/etc/group":        []byte("root:x:0:\n"),
-		"/etc/backend.conf": fmt.Appendf(nil, nginxConf, `location / { return 200 $hostname; } location /upload { root /tmp; dav_methods PUT; }`),
-		"/etc/proxy.conf":   fmt.Appendf(nil, nginxConf, `location / { proxy_pass http://web:8080; } location /mail { proxy_pass http://mail:8080; }`),
+		"/tmp/":       nil,
+		"/etc/passwd": []byte("root:x:0:0::/:\n"),
+		"/etc/group":  []byte("root:x:0:\n"),
+		"/etc/backend.conf": fmt.Appendf(nil, nginxConf,
+			`location / { return 200 $hostname; } location /upload { root /tmp; dav_methods PUT; }`),
+		"/etc/proxy.conf": fmt.Appendf(nil, nginxConf,
+			`location / { proxy_pass http://web:8080; } location /mail { proxy_pass http://mail:8080; }`),
 	}
 	for _, path := range append(regexp.MustCompile(`/\S+`).FindAllString(string(libraries), -1), program) {
 		files[path], err = os.ReadFile(path)

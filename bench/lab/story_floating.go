@@ -21,7 +21,8 @@ func (d *demo) floating(ctx context.Context) error {
 	n, from, to := d.actors()
 	inner := to.Host.Spec().Address(testbed.IPv4)
 	outer := to.Host.Spec().Floating.Addr
-	d.Section("Two paths between the hosts", fmt.Sprintf("%s has the address %v on the shared subnet, and the floating address %v, which the router translates. It advertises the floating one.", to.Host.Name(), inner, outer))
+	d.Section("Two paths between the hosts", fmt.Sprintf("%s has the address %v on the shared subnet, "+
+		"and the floating address %v, which the router translates. It advertises the floating one.", to.Host.Name(), inner, outer))
 	took, err := d.moved(ctx, from.Host, to.Host, inner)
 	if err != nil {
 		return err
@@ -50,7 +51,8 @@ func (d *demo) detour(ctx context.Context, from, to testbed.Station) error {
 	}
 	inner, outer := to.Host.Spec().Address(testbed.IPv4), to.Host.Spec().Floating.Addr
 	d.Section("The subnet fails", "The hosts can now reach each other only through the router.")
-	printCommand(d.Page, time.Since(d.start), testbed.RouterName, fmt.Sprintf("(drops packets between %s and %s on the subnet)", from.Host.Name(), to.Host.Name()))
+	printCommand(d.Page, time.Since(d.start), testbed.RouterName,
+		fmt.Sprintf("(drops packets between %s and %s on the subnet)", from.Host.Name(), to.Host.Name()))
 	if err := d.lab.Cut(from.Host.Name(), to.Host.Name()); err != nil {
 		return err
 	}
@@ -102,7 +104,8 @@ func (d *demo) moved(ctx context.Context, a, b *testbed.Host, to netip.Addr) (ti
 	}
 	start := time.Now()
 	last := ""
-	err := testbed.Await(ctx, fmt.Sprintf("%s to use %v, and %s to use %v", a.Name(), to, b.Name(), back), func(ctx context.Context) (bool, error) {
+	what := fmt.Sprintf("%s to use %v, and %s to use %v", a.Name(), to, b.Name(), back)
+	err := testbed.Await(ctx, what, func(ctx context.Context) (bool, error) {
 		now := ""
 		for h, want := range map[*testbed.Host]netip.Addr{a: to, b: back} {
 			paths, err := paths(h, ctx)
@@ -132,7 +135,8 @@ func (d *demo) spare(ctx context.Context, hosts ...*testbed.Host) (time.Duration
 				return false, err
 			}
 			for _, p := range paths {
-				if len(p.Candidates) < 2 || slices.ContainsFunc(p.Candidates, func(c *overlaydv1.Candidate) bool { return c.State != "reachable" }) {
+				unreachable := func(c *overlaydv1.Candidate) bool { return c.State != "reachable" }
+				if len(p.Candidates) < 2 || slices.ContainsFunc(p.Candidates, unreachable) {
 					return false, nil
 				}
 			}

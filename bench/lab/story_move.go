@@ -39,7 +39,9 @@ func (d *demo) move(ctx context.Context) error {
 	if err := m.outside.Do(func() (err error) { l, err = net.Listen("tcp", ":80"); return err }); err != nil {
 		return err
 	}
-	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, transferSize)) })}
+	server := &http.Server{
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, transferSize)) }),
+	}
 	defer server.Close()
 	go server.Serve(l)
 	for _, part := range []func(context.Context) error{m.before, m.setUp, m.after, m.update, m.restart} {
@@ -67,7 +69,8 @@ func (m *move) await(ctx context.Context, what string, h *testbed.Host, want str
 
 func (m *move) deploy(ctx context.Context, stack string) error {
 	printCommand(m.Page, time.Since(m.start), m.manager.Name(), "docker stack deploy -c shop.yaml shop")
-	if _, err := m.engines[m.manager.Name()].Run(ctx, []byte(stack), "stack", "deploy", "--resolve-image", "never", "-c", "-", "shop"); err != nil {
+	manager := m.engines[m.manager.Name()]
+	if _, err := manager.Run(ctx, []byte(stack), "stack", "deploy", "--resolve-image", "never", "-c", "-", "shop"); err != nil {
 		return err
 	}
 	return m.await(ctx, "all tasks", m.manager, "2/2\n1/1\n2/2", "service", "ls", "--format", "{{.Replicas}}")
@@ -80,7 +83,8 @@ func (m *move) task(ctx context.Context, h *testbed.Host, service string) (ns *l
 	if err != nil {
 		return nil, "", err
 	}
-	out, err := e.Run(ctx, nil, "inspect", "--format", "{{.NetworkSettings.SandboxKey}} {{.NetworkSettings.Networks.shop_default.IPAddress}}", id)
+	out, err := e.Run(ctx, nil, "inspect", "--format",
+		"{{.NetworkSettings.SandboxKey}} {{.NetworkSettings.Networks.shop_default.IPAddress}}", id)
 	if err != nil {
 		return nil, "", err
 	}
@@ -124,7 +128,8 @@ func (m *move) before(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	m.Section("A stack on Docker's overlay", "nginx forwards to the services web and mail, with two replicas each. The Swarm uses its default ports.")
+	m.Section("A stack on Docker's overlay",
+		"nginx forwards to the services web and mail, with two replicas each. The Swarm uses its default ports.")
 	if err := m.formSwarm(ctx, m.hosts); err != nil {
 		return err
 	}
@@ -145,7 +150,8 @@ func (m *move) before(ctx context.Context) error {
 }
 
 func (m *move) setUp(ctx context.Context) error {
-	m.Section("The move", "One command prepares each host. The stack file gets `driver: overlayd:swarm`. Docker does not change a network that exists, so the stack is removed first.")
+	m.Section("The move", "One command prepares each host. The stack file gets `driver: overlayd:swarm`. "+
+		"Docker does not change a network that exists, so the stack is removed first.")
 	command := []string{"docker", "setup"}
 	for _, h := range m.hosts {
 		e := m.engines[h.Name()]
@@ -181,7 +187,8 @@ func (m *move) setUp(ctx context.Context) error {
 }
 
 func (m *move) after(ctx context.Context) error {
-	m.Section("The same stack on overlayd", "The published port answers on every host. nginx has resolved web and mail once, to their service addresses.")
+	m.Section("The same stack on overlayd",
+		"The published port answers on every host. nginx has resolved web and mail once, to their service addresses.")
 	for _, url := range m.urls {
 		if err := testbed.Await(ctx, "an answer from "+url, func(ctx context.Context) (bool, error) {
 			_, err := request(ctx, m.outside, url, nil, time.Second)
@@ -214,10 +221,12 @@ func (m *move) after(ctx context.Context) error {
 func (m *move) update(ctx context.Context) error {
 	m.Section("A rolling update", "Clients outside send 20 requests a second, to all hosts in turn.")
 	v, err := visit(ctx, m.outside, m.urls, func() error {
-		if _, err := m.docker(ctx, m.manager, "service", "update", "--detach", "--no-resolve-image", "--env-add", "VERSION=2", "shop_web"); err != nil {
+		update := []string{"service", "update", "--detach", "--no-resolve-image", "--env-add", "VERSION=2", "shop_web"}
+		if _, err := m.docker(ctx, m.manager, update...); err != nil {
 			return err
 		}
-		return m.await(ctx, "the end of the update", m.manager, "completed", "service", "inspect", "--format", "{{.UpdateStatus.State}}", "shop_web")
+		return m.await(ctx, "the end of the update", m.manager, "completed", "service", "inspect", "--format",
+			"{{.UpdateStatus.State}}", "shop_web")
 	})
 	m.check(len(v.failed) == 0 && len(v.answered) > 2, "no request to fail", v.String())
 	return err

@@ -26,7 +26,9 @@ const (
 func (d *demo) narrow(ctx context.Context) error {
 	size := d.lab.Scenario().Router.MTU
 	n, from, to := d.actors()
-	d.Section("Path MTU", fmt.Sprintf("The links of the hosts have an MTU of %d. The router between them carries %d bytes and silently drops larger packets. Each daemon has to find that out, to the byte.", from.Host.Spec().MTU, size))
+	d.Section("Path MTU",
+		fmt.Sprintf("The links of the hosts have an MTU of %d. The router between them carries %d bytes "+
+			"and silently drops larger packets. Each daemon has to find that out, to the byte.", from.Host.Spec().MTU, size))
 	took, least, err := d.prove(ctx, d.lab.Hosts(), size)
 	if err != nil {
 		return err
@@ -80,7 +82,8 @@ func (d *demo) restarts(ctx context.Context, h *testbed.Host, size mtu.UnderlayM
 // bulk runs a large TCP transfer in both directions at once.
 func (d *demo) bulk(ctx context.Context, from, to testbed.Station, subnet netip.Prefix) error {
 	size := cmp.Or(d.options.Transfer, defaultTransfer)
-	d.Section("TCP "+family(subnet.Addr()), fmt.Sprintf("%d MB each way at once, on one connection between %s and %s.", size>>20, from.Name(), to.Name()))
+	d.Section("TCP "+family(subnet.Addr()),
+		fmt.Sprintf("%d MB each way at once, on one connection between %s and %s.", size>>20, from.Name(), to.Name()))
 	start := time.Now()
 	f, err := startFlow(ctx, from, to, to.In(subnet), size, 0)
 	if err != nil {
@@ -92,7 +95,8 @@ func (d *demo) bulk(ctx context.Context, from, to testbed.Station, subnet netip.
 	}
 	took := time.Since(start)
 	d.check(err == nil && bytes == [2]int64{size, size}, fmt.Sprintf("%d MB each way, every byte as it was sent", size>>20),
-		fmt.Sprintf("%d MB and %d MB in %.1f s, %s each%s", bytes[0]>>20, bytes[1]>>20, took.Seconds(), gigabits(float64(size)*8/took.Seconds()), because(err)))
+		fmt.Sprintf("%d MB and %d MB in %.1f s, %s each%s",
+			bytes[0]>>20, bytes[1]>>20, took.Seconds(), gigabits(float64(size)*8/took.Seconds()), because(err)))
 	d.timely("every stall to end", stallTime, f.pause())
 	return nil
 }
@@ -103,7 +107,9 @@ func (d *demo) datagrams(ctx context.Context, n *testbed.NetworkSpec, from, to t
 	if err != nil {
 		return err
 	}
-	d.Section("UDP", fmt.Sprintf("Packets of %d bytes fit. For one byte more with DF set (RFC 1191, RFC 8201), the sender must get an error with the MTU. %d datagrams of %s bytes, which may be fragmented, must arrive.", fits, bigCount, grouped(bigSize)))
+	d.Section("UDP",
+		fmt.Sprintf("Packets of %d bytes fit. For one byte more with DF set (RFC 1191, RFC 8201), the sender must "+
+			"get an error with the MTU. %d datagrams of %s bytes, which may be fragmented, must arrive.", fits, bigCount, grouped(bigSize)))
 	for _, subnet := range n.Subnets {
 		for _, way := range [][2]testbed.Station{{from, to}, {to, from}} {
 			a, b := way[0], way[1]
@@ -111,7 +117,9 @@ func (d *demo) datagrams(ctx context.Context, n *testbed.NetworkSpec, from, to t
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
-			d.check(err == nil && reported == int(fits), fmt.Sprintf("%s to get an error with MTU %d %s", a.Name(), fits, family(subnet.Addr())), fmt.Sprintf("%d%s", reported, because(err)))
+			d.check(err == nil && reported == int(fits),
+				fmt.Sprintf("%s to get an error with MTU %d %s", a.Name(), fits, family(subnet.Addr())),
+				fmt.Sprintf("%d%s", reported, because(err)))
 			err = sendUnfragmented(ctx, a, b, b.In(subnet), int(fits))
 			if ctx.Err() != nil {
 				return ctx.Err()
@@ -129,7 +137,9 @@ func (d *demo) datagrams(ctx context.Context, n *testbed.NetworkSpec, from, to t
 			if a.Host.Spec().Loss+b.Host.Spec().Loss > 0 { // losing one fragment loses the whole datagram
 				least = bigCount / 2
 			}
-			d.check(err == nil && r.Received >= least && r.Corrupt == 0, fmt.Sprintf("%d of %s bytes from %s", least, grouped(bigSize), a.Name()), fmt.Sprintf("%d, %d corrupt%s", r.Received, r.Corrupt, because(err)))
+			d.check(err == nil && r.Received >= least && r.Corrupt == 0,
+				fmt.Sprintf("%d of %s bytes from %s", least, grouped(bigSize), a.Name()),
+				fmt.Sprintf("%d, %d corrupt%s", r.Received, r.Corrupt, because(err)))
 		}
 	}
 	return nil
@@ -189,7 +199,8 @@ func (d *demo) duringFlow(ctx context.Context, from, to testbed.Station, rest ti
 	if err != nil {
 		return err
 	}
-	printCommand(d.Page, time.Since(d.start), from.Name(), fmt.Sprintf("(%s and %s send to each other from now on, by one TCP connection)", from.Name(), to.Name()))
+	printCommand(d.Page, time.Since(d.start), from.Name(),
+		fmt.Sprintf("(%s and %s send to each other from now on, by one TCP connection)", from.Name(), to.Name()))
 	err = events(f)
 	bytes, ferr := f.end()
 	if err != nil {

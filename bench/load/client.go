@@ -32,12 +32,14 @@ type Client struct {
 
 // Check returns an error if a load is outside the limits.
 func Check(l *overlaydv1.BenchLoad) error {
+	hasFlows := l.GetKind() == overlaydv1.BenchLoad_KIND_TCP || l.GetKind() == overlaydv1.BenchLoad_KIND_LOADED_ROUND_TRIP
 	switch d, warmup := l.GetDuration().AsDuration(), l.GetWarmup().AsDuration(); {
 	case l.GetKind() < overlaydv1.BenchLoad_KIND_TCP || l.Kind > overlaydv1.BenchLoad_KIND_LOADED_ROUND_TRIP:
 		return errors.New("the kind of load is missing or unknown")
 	case d <= 0 || warmup < 0 || d > maxLoadTime-warmup:
-		return fmt.Errorf("a duration of %v after a warm-up of %v is out of range: give at most %v for both together", d, warmup, maxLoadTime)
-	case (l.Kind == overlaydv1.BenchLoad_KIND_TCP || l.Kind == overlaydv1.BenchLoad_KIND_LOADED_ROUND_TRIP) && (l.Flows < 1 || l.Flows > maxTCPFlows):
+		return fmt.Errorf("a duration of %v after a warm-up of %v is out of range: give at most %v for both together",
+			d, warmup, maxLoadTime)
+	case hasFlows && (l.Flows < 1 || l.Flows > maxTCPFlows):
 		return fmt.Errorf("%d flows are out of range: give 1 to %d", l.Flows, maxTCPFlows)
 	case l.Kind == overlaydv1.BenchLoad_KIND_UDP && (l.Size < MinUDP || l.Size > maxUDP):
 		return fmt.Errorf("a payload of %d bytes is out of range: give %d to %d", l.Size, MinUDP, maxUDP)
@@ -109,12 +111,15 @@ func (c Client) loadedRoundTrips(ctx context.Context, l *overlaydv1.BenchLoad, r
 	flows := proto.CloneOf(l)
 	flows.Kind = overlaydv1.BenchLoad_KIND_TCP
 	return c.bulkDuring(ctx, flows, loadedStream, res, func(ctx context.Context) error {
-		return c.timeRoundTrips(ctx, &overlaydv1.BenchLoad{Kind: overlaydv1.BenchLoad_KIND_ROUND_TRIP, Duration: l.Duration}, loadedStream, res)
+		trips := &overlaydv1.BenchLoad{Kind: overlaydv1.BenchLoad_KIND_ROUND_TRIP, Duration: l.Duration}
+		return c.timeRoundTrips(ctx, trips, loadedStream, res)
 	})
 }
 
 // bulkDuring calls window after the warm-up, and counts the bytes that the Server acknowledges until it returns.
-func (c Client) bulkDuring(ctx context.Context, l *overlaydv1.BenchLoad, stream uint64, res *overlaydv1.MeasureResponse, window func(context.Context) error) error {
+func (c Client) bulkDuring(
+	ctx context.Context, l *overlaydv1.BenchLoad, stream uint64, res *overlaydv1.MeasureResponse, window func(context.Context) error,
+) error {
 	var fds []int
 	defer func() { closeAll(fds) }()
 	for range l.Flows {
@@ -164,7 +169,8 @@ func (c Client) bulkDuring(ctx context.Context, l *overlaydv1.BenchLoad, stream 
 }
 
 func (c Client) datagrams(ctx context.Context, l *overlaydv1.BenchLoad, res *overlaydv1.MeasureResponse) error {
-	s := newStream(UDPConfig{Size: int(l.Size), Flows: 1, Rate: l.Rate / 8 / float64(l.Size), Duration: l.Duration.AsDuration(), Plain: true}, rand.Uint64())
+	config := UDPConfig{Size: int(l.Size), Flows: 1, Rate: l.Rate / 8 / float64(l.Size), Duration: l.Duration.AsDuration(), Plain: true}
+	s := newStream(config, rand.Uint64())
 	control, err := c.dial(ctx, l, s.token)
 	if err != nil {
 		return err

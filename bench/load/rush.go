@@ -118,7 +118,8 @@ func (c *RushConfig) open(ctx context.Context, at netip.AddrPort, count int, beg
 	for taken := 0; count > 0; {
 		port := rushFirstPort + uint16(begun.Add(1)/int64(len(c.From))%rushPorts)
 		fd, err := openSocket(here{}, at.Addr(), unix.SOCK_STREAM, 0, func(fd int) error {
-			return errors.Join(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1), unix.Bind(fd, sockaddr(netip.AddrPortFrom(anywhere, port))))
+			return errors.Join(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1),
+				unix.Bind(fd, sockaddr(netip.AddrPortFrom(anywhere, port))))
 		})
 		if errors.Is(err, unix.EADDRINUSE) && taken < rushPorts {
 			taken++ // another socket has the port

@@ -54,7 +54,8 @@ type Server struct {
 func Listen(ns Namespace, at netip.AddrPort, token uint64) (_ *Server, err error) {
 	s := &Server{token: token}
 	s.tcp, err = openSocket(ns, at.Addr(), unix.SOCK_STREAM, 0, func(fd int) error {
-		return cmp.Or(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1), unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1),
+		return cmp.Or(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1),
+			unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1),
 			unix.Bind(fd, sockaddr(at)), unix.Listen(fd, maxConnections))
 	})
 	if err != nil {

@@ -57,8 +57,9 @@ func Stations(ctx context.Context, c StationsConfig) (StationsResult, error) {
 		return r, fmt.Errorf("announce stations to %v: %w", c.To, err)
 	}
 	if c.Count < 1 || c.Count > maxEndpoints || len(c.VNIs) == 0 || len(c.Behind) == 0 {
-		return fail(StationsResult{}, fmt.Errorf("%d stations in %d networks behind %d VTEPs: give at least one of each, and at most %d stations",
-			c.Count, len(c.VNIs), len(c.Behind), maxEndpoints))
+		return fail(StationsResult{},
+			fmt.Errorf("%d stations in %d networks behind %d VTEPs: give at least one of each, and at most %d stations",
+				c.Count, len(c.VNIs), len(c.Behind), maxEndpoints))
 	}
 	var fds []int
 	defer func() { closeAll(fds) }()

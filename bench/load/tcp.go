@@ -170,7 +170,12 @@ type tally struct {
 }
 
 func (t *tally) transfer() Transfer {
-	return Transfer{Bytes: t.bytes.Load(), Elapsed: time.Duration(t.elapsed.Load()), Retransmits: t.retransmits.Load(), MSS: int(t.mss.Load())}
+	return Transfer{
+		Bytes:       t.bytes.Load(),
+		Elapsed:     time.Duration(t.elapsed.Load()),
+		Retransmits: t.retransmits.Load(),
+		MSS:         int(t.mss.Load()),
+	}
 }
 
 func atLeast(a *atomic.Int64, v int64) {

@@ -39,11 +39,13 @@ func (r *Report) Chart(w io.Writer) error {
 		body.workload(r, &r.Workloads[i])
 	}
 	var c chart
-	c.printf(`<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="sans-serif" font-size="11">`+"\n", chartWidth, body.y+chartFoot)
+	c.printf(`<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="sans-serif" font-size="11">`+"\n",
+		chartWidth, body.y+chartFoot)
 	c.printf(`<rect width="100%%" height="100%%" fill="white"/>` + "\n")
 	c.text(10, 20, `font-size="15" font-weight="bold"`, "overlayd beside the kernel's VXLAN: multiples of the kernel, medians")
 	c.text(10, 38, `fill="#5f6368"`, fmt.Sprintf("Linux %s, %d cores of %s, %s; %d rounds of %g s; overlayd %s",
-		r.Environment.Kernel, r.Environment.Cores, r.Environment.CPU, r.Start.UTC().Format("2006-01-02"), r.Method.Rounds, r.Method.Duration, r.Environment.Overlayd))
+		r.Environment.Kernel, r.Environment.Cores, r.Environment.CPU, r.Start.UTC().Format("2006-01-02"),
+		r.Method.Rounds, r.Method.Duration, r.Environment.Overlayd))
 	c.printf("%s", &body.out)
 	one := chartNames + chartScale
 	c.printf(`<line x1="%.1f" y1="%d" x2="%.1f" y2="%d" stroke="#202124" stroke-dasharray="3 3"/>`+"\n", one, chartHead, one, body.y+4)
@@ -108,6 +110,7 @@ func (c *chart) bar(e *Contender, m *Metric, res *Result) {
 	}
 	c.text(20, c.y+11, `fill="#202124"`, e.Name)
 	c.printf(`<rect x="%d" y="%d" width="%.1f" height="%d" fill="%s"/>`+"\n", chartNames, c.y+1, length*chartScale, chartRow-4, colour)
-	c.text(chartWidth-chartValues+6, c.y+11, `fill="#202124"`, fmt.Sprintf("%s x%s  %s %s", number(ratio, 2), cut, number(res.Median, m.Digits), m.Unit))
+	c.text(chartWidth-chartValues+6, c.y+11, `fill="#202124"`,
+		fmt.Sprintf("%s x%s  %s %s", number(ratio, 2), cut, number(res.Median, m.Digits), m.Unit))
 	c.y += chartRow
 }

@@ -73,7 +73,8 @@ func (r *Report) compare(old *Report) (*comparison, error) {
 		c.Notes = append(c.Notes, fmt.Sprintf("%s: %s %s", c.Rows[0][i+1], x.started(), x.Command))
 	}
 	if !slices.Equal(old.machines(), r.machines()) {
-		c.Notes = append(c.Notes, "The runs differ in their machines, versions or paths. OLD: "+strings.Join(old.machines(), "; ")+". NEW: "+strings.Join(r.machines(), "; ")+".")
+		c.Notes = append(c.Notes, "The runs differ in their machines, versions or paths. OLD: "+
+			strings.Join(old.machines(), "; ")+". NEW: "+strings.Join(r.machines(), "; ")+".")
 	}
 	count := map[string]int{}
 	for _, w := range r.Workloads {

@@ -14,9 +14,10 @@ const overviewWidth = 100
 
 // Overview marks the report of a short run between two hosts, which prints as one screen.
 type Overview struct {
-	Title       string       `json:"title"`
-	Hosts       []string     `json:"hosts"`   // a line for each machine
-	Subject     string       `json:"subject"` // the contender that the summary compares with its baseline; on a further wire, its name ends in "-" and the wire's
+	Title string   `json:"title"`
+	Hosts []string `json:"hosts"` // a line for each machine
+	// Subject is the contender that the summary compares with its baseline. On a further wire, its name has the suffix "-WIRE".
+	Subject     string       `json:"subject"`
 	Bottlenecks []Bottleneck `json:"bottlenecks,omitempty"`
 	Groups      []Group      `json:"groups,omitempty"`
 	// The theoretical goodput of a payload is LinkRate * payload / (payload + Headers + Overhead).
@@ -158,7 +159,8 @@ func (o *Overview) theory() string {
 	if o.LinkRate == 0 {
 		return "The theoretical goodput needs a TCP workload."
 	}
-	return fmt.Sprintf("Theory is what the %s Gb/s that TCP reached on the wire leave after %d bytes of headers and %d bytes of VXLAN overhead.",
+	return fmt.Sprintf("Theory is what the %s Gb/s that TCP reached on the wire leave after %d bytes of "+
+		"headers and %d bytes of VXLAN overhead.",
 		short(o.LinkRate), o.Headers, o.Overhead)
 }
 
@@ -173,7 +175,8 @@ func (r *Report) sweepRows() []row {
 	for _, w := range r.Workloads {
 		size, cells := r.Result(o.Subject, w.Name, sizeMetric), row{""}
 		for _, c := range contenders {
-			size, cells = cmp.Or(size, r.Result(c.Name, w.Name, sizeMetric)), append(cells, r.Result(c.Name, w.Name, goodputMetric).median())
+			size = cmp.Or(size, r.Result(c.Name, w.Name, sizeMetric))
+			cells = append(cells, r.Result(c.Name, w.Name, goodputMetric).median())
 		}
 		if size != nil {
 			share, theory := o.efficiency(size.Median), "-"

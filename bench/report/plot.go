@@ -51,7 +51,9 @@ func newPlot(title string) *plot {
 
 // svg returns the finished figure at a position.
 func (p *plot) svg(x, y int) string {
-	return fmt.Sprintf(`<svg x="%d" y="%d" width="%d" height="%d" viewBox="0 0 %[3]d %[4]d" role="img" aria-label="%[5]s" fill="currentColor" font-family="sans-serif" font-size="12">`+"\n%s</svg>\n",
+	return fmt.Sprintf(
+		`<svg x="%d" y="%d" width="%d" height="%d" viewBox="0 0 %[3]d %[4]d" role="img" aria-label="%[5]s" `+
+			`fill="currentColor" font-family="sans-serif" font-size="12">`+"\n%s</svg>\n",
 		x, y, plotWidth, p.y, html.EscapeString(p.title), &p.out)
 }
 
@@ -79,7 +81,8 @@ func (r *Report) bars(titlePrefix string, contenders []Contender, w *Workload, m
 		p.text(0, p.y+13, "", c.Name)
 		p.printf(`<rect class="bar" x="%d" y="%d" width="%.1f" height="16" fill="%s"><title>%s to %s</title></rect>`+"\n",
 			left, p.y, x(res.Median)-x(0), r.color(&c), short(res.Min), short(res.Max))
-		p.printf(`<path class="spread" d="M%.1f %dv8m0-4H%.1fm0-4v8" stroke="currentColor" fill="none"/>`+"\n", x(res.Min), p.y+4, x(res.Max))
+		p.printf(`<path class="spread" d="M%.1f %dv8m0-4H%.1fm0-4v8" stroke="currentColor" fill="none"/>`+"\n",
+			x(res.Min), p.y+4, x(res.Max))
 		p.text(plotWidth, p.y+13, `text-anchor="end"`, res.median())
 		p.y += barRow
 	}
@@ -204,7 +207,8 @@ func (r *Report) sweep() *plot {
 	for _, w := range r.Workloads {
 		named := 0.0
 		for i, c := range contenders {
-			if size, goodput := r.Result(c.Name, w.Name, sizeMetric), r.Result(c.Name, w.Name, goodputMetric); size != nil && goodput != nil && size.Median > 0 {
+			size, goodput := r.Result(c.Name, w.Name, sizeMetric), r.Result(c.Name, w.Name, goodputMetric)
+			if size != nil && goodput != nil && size.Median > 0 {
 				all[i].points = append(all[i].points, [2]float64{math.Log2(size.Median), goodput.Median})
 				if named == 0 || c.Name == o.Subject {
 					named = size.Median
@@ -287,7 +291,8 @@ func (r *Report) overviewChart(w io.Writer) error {
 	bars, lines := r.plots()
 	y := gap
 	for _, line := range r.captions() {
-		fmt.Fprintf(&body, `<text x="%d" y="%d" fill="currentColor" font-family="sans-serif" font-size="12">%s</text>`+"\n", gap, y, html.EscapeString(line))
+		fmt.Fprintf(&body, `<text x="%d" y="%d" fill="currentColor" font-family="sans-serif" font-size="12">%s</text>`+"\n",
+			gap, y, html.EscapeString(line))
 		y += 18
 	}
 	for _, group := range [][]*plot{bars, lines} {
@@ -300,7 +305,8 @@ func (r *Report) overviewChart(w io.Writer) error {
 			y += height + gap
 		}
 	}
-	_, err := fmt.Fprintf(w, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" viewBox="0 0 %[1]d %[2]d" color="#202124">`+"\n"+
+	_, err := fmt.Fprintf(w, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" viewBox="0 0 %[1]d %[2]d" `+
+		`color="#202124">`+"\n"+
 		`<rect width="100%%" height="100%%" fill="white"/>`+"\n%s</svg>\n", 2*plotWidth+4*gap, y, &body)
 	return err
 }

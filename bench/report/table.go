@@ -110,7 +110,8 @@ func (p *printer) head(r *Report) {
 	took := (time.Duration(r.Seconds) * time.Second).String()
 	p.printf("overlayd beside the kernel's VXLAN, in one run of %s on %s\n", took, r.started())
 	about := []string{
-		fmt.Sprintf("Linux %s on %s, %d cores of %s, %.1f GB of memory", e.Kernel, e.Architecture, e.Cores, e.CPU, float64(e.MemoryBytes)/1e9),
+		fmt.Sprintf("Linux %s on %s, %d cores of %s, %.1f GB of memory",
+			e.Kernel, e.Architecture, e.Cores, e.CPU, float64(e.MemoryBytes)/1e9),
 	}
 	if e.Governor != "" {
 		about = append(about, "governor "+e.Governor)
@@ -122,7 +123,8 @@ func (p *printer) head(r *Report) {
 		about = append(about, e.Go)
 	}
 	p.text("  ", strings.Join(about, "; "))
-	p.text("  ", fmt.Sprintf("Cores in use by others: %.2f before the start, %.2f by contenders not in turn, %.2f by other guests of the hypervisor.",
+	p.text("  ", fmt.Sprintf("Cores in use by others: "+
+		"%.2f before the start, %.2f by contenders not in turn, %.2f by other guests of the hypervisor.",
 		e.BusyBefore, e.Bystanders, e.Steal))
 }
 

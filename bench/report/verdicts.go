@@ -125,7 +125,15 @@ func (r *Report) floor(f *Floor) row {
 	if f.Goal != 0 {
 		goal = number(f.Goal, 2)
 	}
-	return row{fmt.Sprintf("%s, %s, %s", f.Contender, f.Workload, title), here, there, optional(f.Ratio, 1, 3), asked + number(f.Limit, 2), goal, verdict(f.Met)}
+	return row{
+		fmt.Sprintf("%s, %s, %s", f.Contender, f.Workload, title),
+		here,
+		there,
+		optional(f.Ratio, 1, 3),
+		asked + number(f.Limit, 2),
+		goal,
+		verdict(f.Met),
+	}
 }
 
 // quantityFormat holds the labels and number format of a Quantity.

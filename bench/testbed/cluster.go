@@ -30,7 +30,14 @@ const (
 
 // shown formats a command for Options.Tell, with placeholders for paths and tokens.
 func shown(program string, args ...string) string {
-	words := map[string]string{"--data-dir": "DIR", "--socket": "SOCK", "--config": "FILE", "--token": "TOKEN", "--engine": "SOCK", "--driver": "SOCK"}
+	words := map[string]string{
+		"--data-dir": "DIR",
+		"--socket":   "SOCK",
+		"--config":   "FILE",
+		"--token":    "TOKEN",
+		"--engine":   "SOCK",
+		"--driver":   "SOCK",
+	}
 	line := []string{program}
 	for i, arg := range args {
 		if i > 0 && words[args[i-1]] != "" {

@@ -82,9 +82,11 @@ func (sc *Scenario) checkCluster() error {
 		for _, name := range h.Containers {
 			switch {
 			case !hostNames.MatchString(name):
-				return fmt.Errorf("hosts[%d] (%s): containers: %q: use lowercase letters, digits and hyphens, at most 14, a letter first", i, h.Name, name)
+				return fmt.Errorf("hosts[%d] (%s): containers: %q: use lowercase letters, digits and hyphens, at most 14, a letter first",
+					i, h.Name, name)
 			case taken[name]:
-				return fmt.Errorf("hosts[%d] (%s): containers: %s is the name of the router, a host or another container, too", i, h.Name, name)
+				return fmt.Errorf("hosts[%d] (%s): containers: %s is the name of the router, a host or another container, too",
+					i, h.Name, name)
 			}
 			taken[name] = true
 		}
@@ -111,7 +113,8 @@ func (sc *Scenario) checkMember(h *HostSpec) error {
 func (sc *Scenario) checkEndpoints(n *NetworkSpec) error {
 	switch {
 	case len(n.Members) > 0:
-		return errors.New("members: a network with endpoints is a cluster network, where hosts have no addresses: remove members or endpoints")
+		return errors.New("members: a network with endpoints is a cluster network, where hosts have no addresses: " +
+			"remove members or endpoints")
 	case n.AllowNested:
 		return errors.New("allow_nested: networks of the cluster have no such setting")
 	case n.Underlay != "":

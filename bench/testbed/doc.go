@@ -25,5 +25,6 @@
 // discarded. So is the thread of Host.Start, which changes its hostname. Each daemon has a waiter goroutine that reaps
 // it. During startup it also has a starter, and a listener for its ready message. All have exited when Close returns.
 //
-// Linux only. It needs root, or the capabilities of a user namespace. The package may import anything of this module but cmd and the other packages of bench. Only cmd and the other packages of bench import it.
+// Linux only. It needs root, or the capabilities of a user namespace. The package may import anything of this module but cmd and
+// the other packages of bench. Only cmd and the other packages of bench import it.
 package testbed

@@ -328,7 +328,10 @@ func (l *Lab) narrow(size mtu.UnderlayMTU) error {
 				return fmt.Errorf("find the link of %s in the router: %w", h.name, err)
 			}
 			a := p.Addr()
-			route := &netlink.Route{LinkIndex: dev.Attrs().Index, Dst: &net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(a.BitLen(), a.BitLen())}}
+			route := &netlink.Route{
+				LinkIndex: dev.Attrs().Index,
+				Dst:       &net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(a.BitLen(), a.BitLen())},
+			}
 			if size == 0 {
 				err = l.router.nl.RouteDel(route)
 				if errors.Is(err, unix.ESRCH) { // there was none

@@ -50,7 +50,11 @@ func (l *Lab) addNAT(conn *nftables.Conn) {
 		which := matchDNAT()
 		if l.scenario.Topology == Routed {
 			which = nil
-			conn.AddRule(&nftables.Rule{Table: table, Chain: in, Exprs: append(matchAddress(16, local), &expr.Verdict{Kind: expr.VerdictDrop})})
+			conn.AddRule(&nftables.Rule{
+				Table: table,
+				Chain: in,
+				Exprs: append(matchAddress(16, local), &expr.Verdict{Kind: expr.VerdictDrop}),
+			})
 		}
 		conn.AddRule(&nftables.Rule{Table: table, Chain: out, Exprs: append(append(which, matchAddress(12, local)...),
 			&expr.Immediate{Register: 1, Data: h.Floating.AsSlice()},

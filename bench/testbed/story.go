@@ -51,7 +51,8 @@ func (sc *Scenario) checkSwarmMoveStory() error {
 
 func (sc *Scenario) checkSwarmStory() error {
 	if len(sc.ClusterHosts()) != len(sc.Hosts) || len(sc.Hosts) < 2 || sc.Router.MTU == 0 {
-		return errors.New("story: it needs at least two cluster hosts and a narrow hop between them: set cluster on each host, and router.mtu")
+		return errors.New("story: it needs at least two cluster hosts and a narrow hop between them: " +
+			"set cluster on each host, and router.mtu")
 	}
 	return nil
 }

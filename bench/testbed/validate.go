@@ -37,7 +37,8 @@ func (sc *Scenario) complete() error {
 	case !slices.Contains([]ICMPFilter{DropNone, DropTooBig, DropAll}, sc.Router.DropICMP):
 		return fmt.Errorf("router.drop_icmp %q is none of %s, %s, %s", sc.Router.DropICMP, DropNone, DropTooBig, DropAll)
 	case sc.Topology != Routed && sc.Router.DropICMP != DropNone:
-		return fmt.Errorf("router.drop_icmp: nothing sends ICMP between hosts that are %s; remove it or use the routed topology", sc.Topology)
+		return fmt.Errorf("router.drop_icmp: nothing sends ICMP between hosts that are %s; remove it or use the routed topology",
+			sc.Topology)
 	case sc.Topology != Routed && sc.Router.MTU != 0:
 		return fmt.Errorf("router.mtu: hosts that are %s have no hop between them; remove it or use the routed topology", sc.Topology)
 	case sc.Router.MTU != 0 && (sc.Router.MTU < 576 || sc.Router.MTU > 65535):
@@ -228,7 +229,8 @@ func (sc *Scenario) checkWidth(n *NetworkSpec) error {
 	}
 	for _, p := range n.Subnets {
 		if p.Addr().Is6() && !size.CarriesIPv6() {
-			return fmt.Errorf("subnets: %s: IPv6 needs an MTU of %d and there are only %d: raise the link MTU or remove the subnet", p, mtu.MinIPv6, size)
+			return fmt.Errorf("subnets: %s: IPv6 needs an MTU of %d and there are only %d: raise the link MTU or remove the subnet",
+				p, mtu.MinIPv6, size)
 		}
 	}
 	return nil
@@ -367,7 +369,8 @@ func routerAddress(host netip.Prefix) (netip.Prefix, error) {
 		a = a.Prev()
 	}
 	if !host.Contains(a) || a == host.Addr() || a == host.Masked().Addr() {
-		return netip.Prefix{}, fmt.Errorf("%s leaves no address for the router, which takes the highest: use a wider subnet or a lower address", host)
+		return netip.Prefix{}, fmt.Errorf("%s leaves no address for the router, which takes the highest: "+
+			"use a wider subnet or a lower address", host)
 	}
 	return netip.PrefixFrom(a, host.Bits()), nil
 }

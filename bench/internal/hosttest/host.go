@@ -38,9 +38,12 @@ func Boot(t testing.TB, dir, name, mac string) *Host {
 			[ ! -e $parent/cpuset.cpus ] || cp $parent/cpuset.{cpus,mems} $own
 			echo 0 >$own/cgroup.procs
 		done
-		exec unshare --cgroup bash -c "$0" init.sh $1 $PWD/$1`, strings.Join(cgroupParents(), " "), cgroupVariable, time.Now().UnixNano()), initScript, name)
+		exec unshare --cgroup bash -c "$0" init.sh $1 $PWD/$1`, strings.Join(cgroupParents(), " "), cgroupVariable, time.Now().UnixNano()),
+		initScript, name)
 	cmd.Dir = dir
-	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWPID | unix.CLONE_NEWNS | unix.CLONE_NEWNET | unix.CLONE_NEWUTS | unix.CLONE_NEWIPC}
+	cmd.SysProcAttr = &syscall.SysProcAttr{
+		Cloneflags: unix.CLONE_NEWPID | unix.CLONE_NEWNS | unix.CLONE_NEWNET | unix.CLONE_NEWUTS | unix.CLONE_NEWIPC,
+	}
 	commands, err := cmd.StdinPipe()
 	linktest.Must(t, err, cmd.Start())
 	h := &Host{PID: cmd.Process.Pid, Commands: commands, PowerOff: sync.OnceFunc(func() {

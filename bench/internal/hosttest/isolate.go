@@ -36,7 +36,8 @@ func Enter() bool {
 	if os.Getenv(cgroupVariable) == "" {
 		return false
 	}
-	if err := errors.Join(unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""), unix.Mount("proc", "/proc", "proc", 0, "")); err != nil {
+	privateErr := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "")
+	if err := errors.Join(privateErr, unix.Mount("proc", "/proc", "proc", 0, "")); err != nil {
 		panic(err)
 	}
 	return true
