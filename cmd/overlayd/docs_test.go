@@ -82,7 +82,7 @@ func firstCells(t *testing.T, doc string, got [][]string, want []string) {
 }
 
 func TestDocsFeatures(t *testing.T) {
-	firstCells(t, "docs/configuration.md", rows(readDoc(t, "docs/configuration.md"), "feature"), vtep.FeatureNames())
+	firstCells(t, "docs/reference/configuration.md", rows(readDoc(t, "docs/reference/configuration.md"), "feature"), vtep.FeatureNames())
 }
 
 // TestManual compares the flags in the manual page with those of the program.
@@ -124,7 +124,7 @@ func configKeys(typ reflect.Type, prefix string) []string {
 }
 
 func TestDocsConfigKeys(t *testing.T) {
-	firstCells(t, "docs/configuration.md", rows(readDoc(t, "docs/configuration.md"), "key"),
+	firstCells(t, "docs/reference/configuration.md", rows(readDoc(t, "docs/reference/configuration.md"), "key"),
 		configKeys(reflect.TypeFor[config.Config](), ""))
 }
 
@@ -139,13 +139,13 @@ func TestDocsFlags(t *testing.T) {
 	for _, m := range flagUsage.FindAllStringSubmatch(cmd.Flags().FlagUsages(), -1) {
 		want = append(want, "--"+m[1]+" "+m[2])
 	}
-	for _, cells := range rows(readDoc(t, "docs/configuration.md"), "flag") {
+	for _, cells := range rows(readDoc(t, "docs/reference/configuration.md"), "flag") {
 		have = append(have, strings.Trim(cells[0], "`")+" "+strings.Trim(cells[1], "`"))
 	}
 	slices.Sort(want)
 	slices.Sort(have)
 	if len(want) < 5 || !slices.Equal(have, want) {
-		t.Errorf("docs/configuration.md describes\n%q,\nthe program has\n%q", have, want)
+		t.Errorf("docs/reference/configuration.md describes\n%q,\nthe program has\n%q", have, want)
 	}
 }
 
@@ -268,10 +268,10 @@ func declared(t *testing.T, file string) []string {
 	return out
 }
 
-// TestDatagram verifies the datagram that docs/packet-walk.md shows.
+// TestDatagram verifies the datagram that docs/reference/packet-walk.md shows.
 func TestDatagram(t *testing.T) {
 	var b []byte
-	for _, cells := range rows(readDoc(t, "docs/packet-walk.md"), "offset") {
+	for _, cells := range rows(readDoc(t, "docs/reference/packet-walk.md"), "offset") {
 		if cells[0] == "" {
 			continue // the heading of a layer
 		}

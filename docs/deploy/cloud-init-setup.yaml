@@ -1,5 +1,5 @@
 #cloud-config
-# Makes a host a worker of a Swarm at its first boot, for services on overlayd's networks: see docs/containers.md.
+# Makes a host a worker of a Swarm at its first boot, for services on overlayd's networks: see docs/swarm.md.
 # The image must have Docker and curl, and must not contain /var/lib/overlayd or /var/lib/docker/swarm. Replace these placeholders:
 #   <URL>          location of overlayd's Debian package, from `make package`
 #   <SHA256>       its checksum

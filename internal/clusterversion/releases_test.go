@@ -10,7 +10,7 @@ import (
 
 // The manual's table has the present release, and then the earlier ones.
 func TestReleasesMatchManual(t *testing.T) {
-	manual, err := os.ReadFile("../../docs/install.md")
+	manual, err := os.ReadFile("../../docs/upgrading.md")
 	if err != nil {
 		t.Fatal(err)
 	}

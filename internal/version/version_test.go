@@ -48,7 +48,7 @@ func TestCopies(t *testing.T) {
 	}{
 		{"CHANGELOG.md", `\A# Changelog\s+## (\S+)`, 1},
 		{"SECURITY.md", `(?m)^\| (\S+) \| yes \|`, 1},
-		{"docs/install.md", `(?m)^\| (\S+) \| ` + "`v[^`]+`", 1},
+		{"docs/upgrading.md", `(?m)^\| (\S+) \| ` + "`v[^`]+`", 1},
 		{"docs/deploy/kubernetes.yaml", label, 2},
 		{"docs/deploy/kubernetes-uninstall.yaml", label, 2},
 	} {
