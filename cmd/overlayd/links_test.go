@@ -65,6 +65,19 @@ func targets(name, text string) (out []string) {
 	return slices.Compact(out)
 }
 
+// targetExists reports whether the tree has the file of a target, and its anchor if it names one.
+func targetExists(tree fs.FS, target string) bool {
+	file, anchor, _ := strings.Cut(target, "#")
+	if _, err := fs.Stat(tree, file); err != nil {
+		return false
+	}
+	if anchor == "" {
+		return true
+	}
+	page, _ := fs.ReadFile(tree, file) // a directory has no anchors
+	return slices.Contains(anchors(string(page)), anchor)
+}
+
 // deadLinks returns "FILE: TARGET" for each reference to a missing file or anchor.
 func deadLinks(t *testing.T, tree fs.FS) (dead []string) {
 	err := fs.WalkDir(tree, ".", func(name string, d fs.DirEntry, err error) error {
@@ -81,9 +94,7 @@ func deadLinks(t *testing.T, tree fs.FS) (dead []string) {
 			return err
 		}
 		for _, target := range targets(name, string(text)) {
-			file, anchor, _ := strings.Cut(target, "#")
-			page, _ := fs.ReadFile(tree, file) // a directory has no anchors
-			if _, err := fs.Stat(tree, file); err != nil || anchor != "" && !slices.Contains(anchors(string(page)), anchor) {
+			if !targetExists(tree, target) {
 				dead = append(dead, name+": "+target)
 			}
 		}
@@ -99,6 +110,48 @@ func deadLinks(t *testing.T, tree fs.FS) (dead []string) {
 func TestDocsLinks(t *testing.T) {
 	for _, link := range deadLinks(t, os.DirFS(root)) {
 		t.Errorf("%s does not exist", link)
+	}
+}
+
+// releasedLinks are the pages and anchors that released versions name in their messages, help texts, manifests and explanations of log
+// messages. Those copies cannot change, so never remove an entry.
+var releasedLinks = []string{
+	"docs/cluster.md#two-leaders",
+	"docs/deploy/kubernetes.yaml",
+	"docs/firewalls.md#the-chain-overlayd-forward",
+	"docs/host.md#firewalls-on-the-host",
+	"docs/kubernetes.md",
+	"docs/labs.md#without-root", // the messages name the page, and promise the content of this section
+	"docs/mtu.md#what-remains",
+	"docs/operations.md#restarts",
+	"docs/operations.md#the-watchdog",
+	"docs/performance.md",
+	"docs/policy.md",
+	"docs/services.md#which-replicas-get-connections",
+	"docs/troubleshooting.md#loss-and-dead-paths",
+}
+
+func TestDocsReleasedLinks(t *testing.T) {
+	for _, link := range releasedLinks {
+		if !targetExists(os.DirFS(root), link) {
+			t.Errorf("a released version refers to %s, which does not exist", link)
+		}
+	}
+}
+
+// TestDocsIndex requires that each page is in the manual's index, and each decision record in the index of those.
+func TestDocsIndex(t *testing.T) {
+	for _, page := range documents(t) {
+		if !strings.HasPrefix(page, "docs/") || path.Base(page) == "README.md" {
+			continue
+		}
+		index := "docs/README.md"
+		if path.Dir(page) == "docs/adr" {
+			index = "docs/adr/README.md"
+		}
+		if !slices.Contains(targets(index, readDoc(t, index)), page) {
+			t.Errorf("%s has no link to %s", index, page)
+		}
 	}
 }
 
