@@ -1,4 +1,4 @@
-# A machine for the course (docs/labs.md). The runArgs in devcontainer.json lift what keeps a container from creating user
+# A machine for the course (docs/course.md). The runArgs in devcontainer.json lift what keeps a container from creating user
 # namespaces and from mounting /proc in them.
 FROM golang:1.26-bookworm
 RUN apt-get update \

@@ -11,7 +11,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
 )
 
-// TestWorkerRights checks what docs/encryption.md says a worker can and cannot change. The commands go straight to the
+// TestWorkerRights checks what docs/security.md says a worker can and cannot change. The commands go straight to the
 // manager, past the checks of the worker's own daemon.
 func TestWorkerRights(t *testing.T) {
 	virtual(t, func(t *testing.T, s *site) {

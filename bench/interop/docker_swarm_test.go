@@ -35,7 +35,7 @@ func TestSwarm(t *testing.T) {
 	for _, h := range hosts {
 		settled(t, "the network in the Swarm, as seen by "+h.host.Name(), func() (bool, string) {
 			out, err := h.run("network", "ls", "--format", "{{.Name}} {{.Driver}} {{.Scope}}")
-			return err == nil && strings.Contains(out, "blue "+h.Driver()+" local\nblue_settings null local\nblue_swarm overlayd/net:1 swarm"), out // as in docs/containers.md
+			return err == nil && strings.Contains(out, "blue "+h.Driver()+" local\nblue_settings null local\nblue_swarm overlayd/net:1 swarm"), out // as in docs/reference/docker.md
 		})
 	}
 	// A node reports a new plugin within 20 s. The scheduler would give all tasks to the first one that does.

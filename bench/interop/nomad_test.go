@@ -12,7 +12,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// TestNomad follows docs/containers.md with a real Nomad and its default folders.
+// TestNomad follows docs/other-runtimes.md with a real Nomad and its default folders.
 func TestNomad(t *testing.T) {
 	t.Setenv("PATH", os.Getenv("PATH"))
 	programtest.AddTools()

@@ -249,7 +249,7 @@ func TestDamagedState(t *testing.T) {
 // TestLostStateStaysClosed loses what the runtime directory knows too, and then the manager's state.
 func TestLostStateStaysClosed(t *testing.T) {
 	g := newGuarded(t)
-	// Without the runtime directory, only the isolation of a container is known: see docs/policy.md.
+	// Without the runtime directory, only the isolation of a container is known: see docs/reference/policy.md.
 	isolated := slices.DeleteFunc(slices.Clone(g.denied), func(a *attempt) bool { return a.to.Port() != otherPort || a.from == g.all["job"] })
 	stop := make(chan struct{})
 	leaks := g.keepProbing(t, stop, isolated)

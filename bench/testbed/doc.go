@@ -16,7 +16,7 @@
 // they are created. The owning process holds a lock on the directory. If it is killed, the next lab finds the directory
 // unlocked and removes the leftovers. A detached lab stays until it is taken down.
 //
-// docs/labs.md lists the keys of a scenario.
+// docs/reference/lessons.md lists the keys of a scenario.
 //
 // # Concurrency
 //

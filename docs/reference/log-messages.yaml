@@ -45,9 +45,9 @@
   former:
     - the MTU is below IPv6's minimum
 - message: this host's firewall drops VXLAN of a peer; accept the UDP port in both directions
-  meaning: No traffic passes to or from that peer. See [Firewalls](../host.md#firewalls-on-the-host).
+  meaning: No traffic passes to or from that peer. See [Firewalls](../firewalls.md).
 - message: fast path unavailable for arriving packets
-  meaning: Another BPF program takes them first. See [Firewalls](../host.md#firewalls-on-the-host).
+  meaning: Another BPF program takes them first. See [Firewalls](../firewalls.md).
 - message: no UDP segmentation offload towards this peer
   meaning: An IPsec policy covers the peer, or, before Linux 6.11, checksum offload is off at the device (`ethtool -K`). overlayd sends it single datagrams, and tries again when links, routes or policies change.
   former:

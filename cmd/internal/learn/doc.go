@@ -1,4 +1,4 @@
-// Package learn is "overlayctl learn", the course. docs/labs.md describes it for students and teachers.
+// Package learn is "overlayctl learn", the course. docs/course.md and docs/teaching.md describe it for students and teachers.
 //
 // `overlayctl learn LESSON` joins or creates a userns.Space and starts this program in it under another name. There it builds the
 // lab (package scene) and becomes bash. The commands of that shell are links to this program, which Main tells apart by argv[0].

@@ -1,5 +1,5 @@
 // Package policyfile parses the policies of bridged networks: the files of `overlayctl policy apply`, the label of a container, and
-// the form in which the cluster stores both. docs/policy.md has the syntax.
+// the form in which the cluster stores both. docs/reference/policy.md has the syntax.
 //
 // Its selectors only test for equality. A subject whose labels are not known yet thus gains nothing.
 //

@@ -1,4 +1,4 @@
-// Package exam draws exams and grades what students hand in. docs/labs.md describes it for students and teachers.
+// Package exam draws exams and grades what students hand in. docs/teaching.md describes it for students and teachers.
 //
 // An exam is a lesson whose values and faults follow from a seed and a name. A replay has two processes. The checker runs in a
 // userns.Space. It starts the other one in a userns.Jail, where that builds the hosts and later becomes the student's script. So

@@ -1,4 +1,4 @@
-// Package lesson reads and checks lesson folders. docs/labs.md describes their format. The lessons of the course are embedded.
+// Package lesson reads and checks lesson folders. docs/reference/lessons.md describes their format. The lessons of the course are embedded.
 //
 //   - source.go: where a lesson's files come from
 //   - draw.go: the values that are drawn for each student, and their substitution

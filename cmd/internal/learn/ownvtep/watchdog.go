@@ -17,7 +17,7 @@ const sampleInterval = 50 * time.Millisecond
 // runs may be compiling, or may be waiting for a core on a loaded machine.
 type waitLimit struct{ asleep, total time.Duration }
 
-// limits are what a program may use. docs/labs.md lists them.
+// limits are what a program may use. docs/reference/lessons.md lists them.
 type limits struct {
 	start, frame waitLimit
 	processes    int

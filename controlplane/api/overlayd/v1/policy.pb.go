@@ -455,7 +455,7 @@ func (x *ListPoliciesResponse) GetGaps() []*PolicyGap {
 	return nil
 }
 
-// PolicyGap is a way around a policy. docs/policy.md lists the kinds.
+// PolicyGap is a way around a policy. docs/reference/policy.md lists the kinds.
 type PolicyGap struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`          // such as "other_network"
