@@ -35,52 +35,54 @@ func verdictOf(data nft.Attrs) verdict {
 	return verdict{int32(v.Get(unix.NFTA_VERDICT_CODE).Number()), v.Get(unix.NFTA_VERDICT_CHAIN).Text()}
 }
 
+// registerBytes returns the first n bytes of a register, or nil if they are unknown.
+func (e *evaluation) registerBytes(number nft.Attrs, n int) []byte {
+	return e.register(number).slice(0, n).bytes()
+}
+
+// forgetRegisters is the step for an expression whose result is not computed. It makes all registers unknown.
+func forgetRegisters(e *evaluation) truth {
+	clear(e.registers[:])
+	return yes
+}
+
 // compile returns the step for an expression of nftables.
 func (r *Ruleset) compile(t *Table, name string, a nft.Attrs) step {
 	number := func(kind uint16) int { return int(a.Get(kind).Number()) }
 	data := func(kind uint16) []byte { return a.Get(kind).Get(unix.NFTA_DATA_VALUE) }
-	read := func(e *evaluation, kind uint16, n int) []byte { return e.register(a.Get(kind)).slice(0, n).bytes() }
 	load := func(to uint16, v func(*evaluation) value) step {
 		return func(e *evaluation) truth { return e.store(a.Get(to), v(e)) }
 	}
-	forget := func(e *evaluation) truth { clear(e.registers[:]); return yes }
 	switch name {
 	case "counter", "log", "last", "flow_offload", "dup":
 		return always(yes)
 	case "rt", "byteorder":
-		return forget
-	case "hash": // of ports, as a rule, which the client has yet to choose
-		return load(unix.NFTA_HASH_DREG, func(e *evaluation) value { e.rule.Random = true; return nil })
+		return forgetRegisters
+	case "hash": // usually of ports, which the client has yet to choose
+		return load(unix.NFTA_HASH_DREG, func(e *evaluation) value {
+			e.rule.Random = true
+			return nil
+		})
 	case "objref":
-		if number(unix.NFTA_OBJREF_IMM_TYPE) == unix.NFT_OBJECT_CT_TIMEOUT {
-			return always(yes)
-		}
-		return func(e *evaluation) truth {
-			if kind := number(unix.NFTA_OBJREF_IMM_TYPE); kind == unix.NFT_OBJECT_LIMIT || kind == unix.NFT_OBJECT_QUOTA {
-				e.depends |= OnRate
-			}
-			e.rule.Counter = a.Get(unix.NFTA_OBJREF_IMM_NAME).Text()
-			return max(unknown, truthOf(number(unix.NFTA_OBJREF_IMM_TYPE) == unix.NFT_OBJECT_COUNTER))
-		}
+		return objectReference(a)
 	case "limit":
 		return byChance
 	case "numgen":
-		return load(unix.NFTA_NG_DREG, func(e *evaluation) value {
-			e.rule.Random = number(unix.NFTA_NG_MODULUS) > 1
-			if e.rule.Random {
-				return nil
-			}
-			return exact(native(uint32(number(unix.NFTA_NG_OFFSET)))...)
-		})
+		return numberGenerator(a)
 	case "meta":
 		if number(unix.NFTA_META_KEY) == unix.NFT_META_LEN {
-			return load(unix.NFTA_META_DREG, func(e *evaluation) value { e.rule.Sized = true; return nil })
+			return load(unix.NFTA_META_DREG, func(e *evaluation) value {
+				e.rule.Sized = true
+				return nil
+			})
 		}
 		return r.meta(a)
 	case "ct":
 		return ct(a)
 	case "fib":
-		return load(unix.NFTA_FIB_DREG, func(e *evaluation) value { return e.fib(number(unix.NFTA_FIB_RESULT), number(unix.NFTA_FIB_FLAGS)) })
+		return load(unix.NFTA_FIB_DREG, func(e *evaluation) value {
+			return e.fib(number(unix.NFTA_FIB_RESULT), number(unix.NFTA_FIB_FLAGS))
+		})
 	case "payload":
 		if a.Get(unix.NFTA_PAYLOAD_DREG) == nil {
 			return opaque()
@@ -93,7 +95,7 @@ func (r *Ruleset) compile(t *Table, name string, a nft.Attrs) step {
 		return load(unix.NFTA_IMMEDIATE_DREG, func(*evaluation) value { return exact(data(unix.NFTA_IMMEDIATE_DATA)...) })
 	case "bitwise":
 		if data(unix.NFTA_BITWISE_MASK) == nil { // such as a shift
-			return forget
+			return forgetRegisters
 		}
 		return load(unix.NFTA_BITWISE_DREG, func(e *evaluation) value {
 			return e.register(a.Get(unix.NFTA_BITWISE_SREG)).masked(data(unix.NFTA_BITWISE_MASK), data(unix.NFTA_BITWISE_XOR))
@@ -122,30 +124,77 @@ func (r *Ruleset) compile(t *Table, name string, a nft.Attrs) step {
 	case "masq":
 		return masquerade(uint32(number(unix.NFTA_MASQ_FLAGS)))
 	case "redir":
-		return func(e *evaluation) truth { return e.redirect(read(e, unix.NFTA_REDIR_REG_PROTO_MIN, 2)) }
+		return func(e *evaluation) truth { return e.redirect(e.registerBytes(a.Get(unix.NFTA_REDIR_REG_PROTO_MIN), 2)) }
 	case "nat":
 		if number(unix.NFTA_NAT_TYPE) == unix.NFT_NAT_SNAT {
 			return snat(uint32(number(unix.NFTA_NAT_FLAGS)))
 		}
-		return func(e *evaluation) truth {
-			address := read(e, unix.NFTA_NAT_REG_ADDR_MIN, e.Packet.Dst.BitLen()/8)
-			if family := number(unix.NFTA_NAT_FAMILY); family == unix.NFPROTO_IPV4 && e.Packet.Dst.Is6() || family == unix.NFPROTO_IPV6 && e.Packet.Dst.Is4() {
-				return no
-			} else if address == nil && a.Get(unix.NFTA_NAT_REG_ADDR_MIN) != nil {
-				return opaque()(e)
-			}
-			return e.dnat(address, read(e, unix.NFTA_NAT_REG_PROTO_MIN, 2))
-		}
+		return destinationNAT(a)
 	case "exthdr":
 		const optionMSS = 2
 		if a.Get(unix.NFTA_EXTHDR_SREG) != nil && number(unix.NFTA_EXTHDR_TYPE) == optionMSS {
 			return func(e *evaluation) truth {
-				return e.clamp(cmp.Or(int(nft.Attrs(read(e, unix.NFTA_EXTHDR_SREG, 2)).Number()), MSSOfRoute))
+				mss := nft.Attrs(e.registerBytes(a.Get(unix.NFTA_EXTHDR_SREG), 2)).Number()
+				return e.clamp(cmp.Or(int(mss), MSSOfRoute))
 			}
 		}
 	}
+	// Any other expression may or may not match, and may write any register.
 	depends := expressionDepends(name, a)
-	return func(e *evaluation) truth { e.depends |= depends; return min(unknown, forget(e)) }
+	return func(e *evaluation) truth {
+		e.depends |= depends
+		forgetRegisters(e)
+		return unknown
+	}
+}
+
+// objectReference applies a named object. Counters and timeout policies always match. Other objects may end the rule.
+func objectReference(a nft.Attrs) step {
+	kind := a.Get(unix.NFTA_OBJREF_IMM_TYPE).Number()
+	if kind == unix.NFT_OBJECT_CT_TIMEOUT {
+		return always(yes)
+	}
+	return func(e *evaluation) truth {
+		if kind == unix.NFT_OBJECT_LIMIT || kind == unix.NFT_OBJECT_QUOTA {
+			e.depends |= OnRate
+		}
+		e.rule.Counter = a.Get(unix.NFTA_OBJREF_IMM_NAME).Text()
+		if kind == unix.NFT_OBJECT_COUNTER {
+			return yes
+		}
+		return unknown
+	}
+}
+
+// numberGenerator loads the result of numgen, which is known only if the modulus leaves no choice.
+func numberGenerator(a nft.Attrs) step {
+	return func(e *evaluation) truth {
+		to := a.Get(unix.NFTA_NG_DREG)
+		e.rule.Random = a.Get(unix.NFTA_NG_MODULUS).Number() > 1
+		if e.rule.Random {
+			return e.store(to, nil)
+		}
+		offset := uint32(a.Get(unix.NFTA_NG_OFFSET).Number())
+		return e.store(to, exact(native(offset)...))
+	}
+}
+
+// destinationNAT translates the destination to the address and port in the registers.
+func destinationNAT(a nft.Attrs) step {
+	return func(e *evaluation) truth {
+		dst := e.Packet.Dst
+		family := a.Get(unix.NFTA_NAT_FAMILY).Number()
+		otherFamily := family == unix.NFPROTO_IPV4 && dst.Is6() || family == unix.NFPROTO_IPV6 && dst.Is4()
+		if otherFamily {
+			return no
+		}
+		register := a.Get(unix.NFTA_NAT_REG_ADDR_MIN)
+		address := e.registerBytes(register, dst.BitLen()/8)
+		if register != nil && address == nil { // the rule sets an address, but its value is unknown
+			return opaque()(e)
+		}
+		return e.dnat(address, e.registerBytes(a.Get(unix.NFTA_NAT_REG_PROTO_MIN), 2))
+	}
 }
 
 // payload loads bytes of the packet. The kernel leaves the rule if the packet is too short for that.

@@ -36,8 +36,14 @@ type layout struct {
 }
 
 var (
-	layout4 = layout{level: unix.SOL_IP, family: unix.AF_INET, loaded: "ip_tables_names", address: 4, gotoFlag: 2, fragFlag: 1, devices: [2]int{16, 32}, protocol: 80, flags: 82, target: 88, counters: 96, size: 112}
-	layout6 = layout{level: unix.SOL_IPV6, family: unix.AF_INET6, loaded: "ip6_tables_names", address: 16, gotoFlag: 4, devices: [2]int{64, 80}, protocol: 128, flags: 131, target: 140, counters: 152, size: 168}
+	layout4 = layout{
+		level: unix.SOL_IP, family: unix.AF_INET, loaded: "ip_tables_names", address: 4, gotoFlag: 2, fragFlag: 1,
+		devices: [2]int{16, 32}, protocol: 80, flags: 82, target: 88, counters: 96, size: 112,
+	}
+	layout6 = layout{
+		level: unix.SOL_IPV6, family: unix.AF_INET6, loaded: "ip6_tables_names", address: 16, gotoFlag: 4,
+		devices: [2]int{64, 80}, protocol: 128, flags: 131, target: 140, counters: 152, size: 168,
+	}
 )
 
 const (
@@ -88,20 +94,25 @@ func LegacyDigest(want func(table string) bool) (uint64, error) {
 	return digest.Sum64(), nil
 }
 
+// builtinChains returns the built-in chains of a legacy table for which want is true.
+func builtinChains(t *Table, want func(*Chain) bool) (wanted []*Chain) {
+	for hook, chain := range builtin {
+		c := &Chain{Table: t, Name: chain, Hook: Hook(hook), NAT: t.Name == "nat", priority: priorities[t.Name]}
+		if c.NAT && (c.Hook == Input || c.Hook == Postrouting) { // SNAT runs after the filter, and DNAT before it
+			c.priority = -c.priority
+		}
+		if want(c) {
+			wanted = append(wanted, c)
+		}
+	}
+	return wanted
+}
+
 // read adds the tables of one family to r.
 func (l *layout) read(r *Ruleset, want func(*Chain) bool) error {
 	for _, name := range r.dump.legacyTables(l) {
 		t := &Table{Family: nftables.TableFamily(l.family), Name: name, Legacy: true, suffix: r.dump.LegacySuffix}
-		var wanted []*Chain
-		for hook, chain := range builtin {
-			c := &Chain{Table: t, Name: chain, Hook: Hook(hook), NAT: name == "nat", priority: priorities[name]}
-			if c.NAT && (c.Hook == Input || c.Hook == Postrouting) {
-				c.priority = -c.priority
-			}
-			if want(c) {
-				wanted = append(wanted, c)
-			}
-		}
+		wanted := builtinChains(t, want)
 		if len(wanted) == 0 {
 			continue
 		}
@@ -115,7 +126,9 @@ func (l *layout) read(r *Ruleset, want func(*Chain) bool) error {
 		}
 		for _, c := range wanted {
 			if rules := t.chains[c.Name]; len(rules) > 0 {
-				t.chains[c.Name], c.drops, r.Chains = rules[:len(rules)-1], drops[c.Name], append(r.Chains, c)
+				t.chains[c.Name] = rules[:len(rules)-1] // the last entry is the policy
+				c.drops = drops[c.Name]
+				r.Chains = append(r.Chains, c)
 			}
 		}
 	}

@@ -18,7 +18,10 @@ const (
 func (r *Ruleset) readNftables(want func(*Chain) bool) error {
 	arp, _ := baseChains(r.dump, nftables.TableFamilyARP) // a kernel may lack that family
 	r.FiltersARP = len(arp) > 0
-	for _, family := range []nftables.TableFamily{nftables.TableFamilyINet, nftables.TableFamilyIPv4, nftables.TableFamilyIPv6, nftables.TableFamilyNetdev} {
+	families := []nftables.TableFamily{
+		nftables.TableFamilyINet, nftables.TableFamilyIPv4, nftables.TableFamilyIPv6, nftables.TableFamilyNetdev,
+	}
+	for _, family := range families {
 		chains, err := baseChains(r.dump, family)
 		if err != nil {
 			return err

@@ -195,7 +195,13 @@ func (p *Packet) network() value {
 	switch {
 	case p.Dst.Is4():
 		unfragmented := value{{0, 0x3f}, {0, 0xff}}
-		return slices.Concat(exact(0x45).slice(0, 6), unfragmented.slice(0, 3), p.protocol().slice(0, 3), addressValue(p.Src).slice(0, 4), addressValue(p.Dst))
+		return slices.Concat(
+			exact(0x45).slice(0, 6),
+			unfragmented.slice(0, 3),
+			p.protocol().slice(0, 3),
+			addressValue(p.Src).slice(0, 4),
+			addressValue(p.Dst),
+		)
 	case p.Dst.Is6():
 		return slices.Concat(make(value, 6), p.protocol().slice(0, 2), addressValue(p.Src).slice(0, 16), addressValue(p.Dst))
 	}

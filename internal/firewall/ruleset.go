@@ -114,7 +114,8 @@ func read(want func(*Chain) bool, leaveLargeSets bool) (*Ruleset, error) {
 
 // Only returns the base chains for which want is true.
 func (r *Ruleset) Only(want func(*Chain) bool) *Ruleset {
-	return &Ruleset{Chains: slices.DeleteFunc(slices.Clone(r.Chains), func(c *Chain) bool { return !want(c) }), FiltersARP: r.FiltersARP, dump: r.dump}
+	chains := slices.DeleteFunc(slices.Clone(r.Chains), func(c *Chain) bool { return !want(c) })
+	return &Ruleset{Chains: chains, FiltersARP: r.FiltersARP, dump: r.dump}
 }
 
 func (d *dump) compile(want func(*Chain) bool) (*Ruleset, error) {
@@ -294,11 +295,22 @@ func (w *walk) enterIfSeen(c *Chain) {
 	}
 }
 
-// outcomes are the ways in which a chain may end.
+// outcomes are the possible results of a chain.
 type outcomes struct {
-	accept, drop *Rule // nil = it cannot
-	returns      bool
+	accept, drop *Rule // a rule that may accept the packet, and one that may drop it; nil = none
+	returns      bool  // the packet may return to the calling chain
 	doubt        *Rule // a rule with unknown matches that has a verdict, preferably one that drops
+}
+
+// add includes the outcomes of a later verdict in the same chain.
+func (o *outcomes) add(later outcomes) {
+	firstDrop := later.drop != nil && o.drop == nil
+	if later.doubt != nil && (o.doubt == nil || firstDrop) {
+		o.doubt = later.doubt
+	}
+	o.accept = cmp.Or(later.accept, o.accept)
+	o.drop = cmp.Or(later.drop, o.drop)
+	o.returns = o.returns || later.returns
 }
 
 func (w *walk) enter(c *Chain) {
@@ -347,34 +359,53 @@ func (w *walk) chain(name string, reached truth, depth int) (out outcomes) {
 		if e.holds == unknown { // it may set a mark that a later rule reads
 			w.Depends |= e.depends &^ perPacket
 		}
-		if !hasVerdict || w.Packet.Class && e.holds == unknown && !e.meant {
+		if !hasVerdict {
 			continue
 		}
-		goesOn := e.holds == unknown
-		for _, v := range e.verdicts {
-			o, continues := e.take(v, depth)
-			if e.holds == unknown && w.Packet.Class {
-				if o.accept != nil {
-					return outcomes{accept: o.accept}
-				}
-				continue
+		if w.Packet.Class && e.holds == unknown {
+			if accept := e.acceptForClass(depth); accept != nil {
+				return outcomes{accept: accept}
 			}
-			if e.holds == unknown && (o.accept != nil || o.drop != nil || o.returns) {
-				o.doubt = &e.rule
-				e.decides()
-			}
-			if o.doubt != nil && (out.doubt == nil || o.drop != nil && out.drop == nil) {
-				out.doubt = o.doubt
-			}
-			out.accept, out.drop, out.returns = cmp.Or(o.accept, out.accept), cmp.Or(o.drop, out.drop), out.returns || o.returns
-			goesOn = goesOn || continues
+			continue
 		}
-		if !goesOn {
+		continues := e.takeVerdicts(&out, depth)
+		if !continues {
 			return out
 		}
 	}
 	out.returns = true
 	return out
+}
+
+// acceptForClass follows a rule that may match only some packets of a class. It returns the rule that accepts them, or nil.
+// No other verdict counts: see Packet.Class.
+func (e *evaluation) acceptForClass(depth int) *Rule {
+	if !e.meant {
+		return nil
+	}
+	for _, v := range e.verdicts {
+		o, _ := e.take(v, depth)
+		if o.accept != nil {
+			return o.accept
+		}
+	}
+	return nil
+}
+
+// takeVerdicts adds the outcomes of each possible verdict to out. It reports whether the packet may reach the next rule.
+func (e *evaluation) takeVerdicts(out *outcomes, depth int) (continues bool) {
+	mayNotMatch := e.holds == unknown
+	for _, v := range e.verdicts {
+		o, fallsThrough := e.take(v, depth)
+		endsChain := o.accept != nil || o.drop != nil || o.returns
+		if mayNotMatch && endsChain {
+			o.doubt = &e.rule
+			e.decides()
+		}
+		out.add(o)
+		continues = continues || fallsThrough
+	}
+	return continues || mayNotMatch
 }
 
 // verdict has a code of nftables.
@@ -388,13 +419,14 @@ const codeDrop, codeAccept = 0, 1
 // evaluation is the state of one rule.
 type evaluation struct {
 	*walk
-	rule           Rule
-	holds, reached truth
-	verdicts       []verdict // the possible ones
-	registers      [80]octet
-	device         bool // the last load was a device's name
-	meant          bool // see Packet.Class
-	depends        Depends
+	rule      Rule
+	holds     truth     // whether the rule matches so far
+	reached   truth     // whether the packet enters the rule's chain
+	verdicts  []verdict // the possible verdicts
+	registers [80]octet
+	device    bool // the last load was a device's name
+	meant     bool // the rule names a device of the packet, or established connections; see Packet.Class
+	depends   Depends
 }
 
 // run reports whether the rule may match and has a verdict.
