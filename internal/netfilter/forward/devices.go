@@ -74,12 +74,30 @@ func readDevices() ([]device, error) {
 	if err := errors.Join(err, aerr, rerr); err != nil {
 		return nil, fmt.Errorf("list the devices that lead out of this host: %w", err)
 	}
-	subnets, uplink, open := map[int][]netip.Prefix{}, map[int]bool{}, map[int]bool{}
+	subnets := map[int][]netip.Prefix{}
 	for _, a := range addresses {
 		if a.Scope == unix.RT_SCOPE_UNIVERSE {
 			subnets[a.LinkIndex] = append(subnets[a.LinkIndex], route.Destination(&netlink.Route{Dst: a.IPNet}).Masked())
 		}
 	}
+	uplink := uplinkIndexes(routes)
+	open := map[int]bool{} // the bridges with a port that does not lead to a container or a VM
+	for _, l := range links {
+		if kind := l.Type(); kind != "veth" && kind != "tuntap" {
+			open[l.Attrs().MasterIndex] = true
+		}
+	}
+	out := make([]device, len(links))
+	for i, l := range links {
+		a := l.Attrs()
+		out[i] = device{a.Name, subnets[a.Index], uplink[a.Index], l.Type() == "bridge" && !open[a.Index]}
+	}
+	return out, nil
+}
+
+// uplinkIndexes returns the indexes of the devices through which this host reaches the Internet. routes is the main table.
+func uplinkIndexes(routes []netlink.Route) map[int]bool {
+	uplink := map[int]bool{}
 	for _, r := range routes {
 		if route.IsDefault(route.Destination(&r)) && r.Type == unix.RTN_UNICAST {
 			uplink[r.LinkIndex] = true
@@ -93,15 +111,5 @@ func readDevices() ([]device, error) {
 			uplink[r.Index] = true
 		}
 	}
-	for _, l := range links {
-		if kind := l.Type(); kind != "veth" && kind != "tuntap" {
-			open[l.Attrs().MasterIndex] = true
-		}
-	}
-	out := make([]device, len(links))
-	for i, l := range links {
-		a := l.Attrs()
-		out[i] = device{a.Name, subnets[a.Index], uplink[a.Index], l.Type() == "bridge" && !open[a.Index]}
-	}
-	return out, nil
+	return uplink
 }

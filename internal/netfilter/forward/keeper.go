@@ -24,7 +24,7 @@ type Keeper struct {
 	// Traffic other than Mesh and Pods needs it.
 	Dir string
 
-	dockers map[string]bool // the tables whose policy of DROP this process has seen beside Docker's chains
+	dockers map[string]bool // the tables whose policy of DROP may be Docker's, because this process has seen Docker's chains there
 	parked  map[string]bool // see snapshot.parked
 }
 
@@ -54,19 +54,21 @@ func (k *Keeper) Reconcile(ctx context.Context, t Traffic) (res Result, err erro
 		k.dockers, k.parked = map[string]bool{}, map[string]bool{}
 	}
 	var dropping []string
-	var missing error // it must not hide another error
+	var missing error // ErrNoIptables, which is returned only if there is no other error
 	for _, c := range rules.Chains {
 		name, chains := tableName(c.Table), c.Table.Chains()
-		k.parked[name] = k.parked[name] && c.DropsByPolicy() && slices.Contains(chains, "DOCKER")
+		hasDocker := slices.Contains(chains, "DOCKER")
+		k.parked[name] = k.parked[name] && c.DropsByPolicy() && hasDocker
 		if c.DropsByPolicy() {
 			dropping = append(dropping, name)
-			err = errors.Join(err, k.notePolicy(name, slices.Contains(chains, "DOCKER")))
+			err = errors.Join(err, k.notePolicy(name, hasDocker))
 		}
 		t := t.family(c.Table.Family == nftables.TableFamilyIPv6)
-		needed := len(t.Mesh) > 0 || c.DropsByPolicy() && (len(t.Pods) > 0 || t.containers() && slices.Contains(chains, "DOCKER"))
+		needed := len(t.Mesh) > 0 || c.DropsByPolicy() && t.mayOverridePolicy(hasDocker)
 		switch {
 		case needed || slices.Contains(chains, chain):
-			if failed := k.reconcile(ctx, c, t, &res); !errors.Is(failed, ErrNoIptables) {
+			failed := k.reconcile(ctx, c, t, &res)
+			if !errors.Is(failed, ErrNoIptables) {
 				err = errors.Join(err, failed)
 			} else if needed {
 				missing = failed
@@ -78,6 +80,13 @@ func (k *Keeper) Reconcile(ctx context.Context, t Traffic) (res Result, err erro
 	return res, cmp.Or(errors.Join(err, k.forgetPolicies(dropping)), missing)
 }
 
+// mayOverridePolicy reports whether the chain may have to accept the traffic despite a policy of DROP. For containers other than pods,
+// that applies only if Docker may have set the policy.
+func (t Traffic) mayOverridePolicy(hasDocker bool) bool {
+	return len(t.Pods) > 0 || t.containers() && hasDocker
+}
+
+// reconcile updates the filter table of one FORWARD chain, and adds the outcome to res.
 func (k *Keeper) reconcile(ctx context.Context, c *firewall.Chain, t Traffic, res *Result) error {
 	program, err := findIptables(ctx, k.Root, c.Table)
 	if err != nil {
@@ -89,7 +98,7 @@ func (k *Keeper) reconcile(ctx context.Context, c *firewall.Chain, t Traffic, re
 		return err
 	}
 	root := hostRoot(k.Root)
-	if c.DropsByPolicy() && (t.containers() && s.has("DOCKER") || len(t.Pods) > 0) {
+	if c.DropsByPolicy() && t.mayOverridePolicy(s.has("DOCKER")) {
 		s.configured = configured(root, s.six)
 		if k.noted(tableName(c.Table)) {
 			s.configured = "the policy was DROP before Docker started"
@@ -130,7 +139,14 @@ func Remove(ctx context.Context, root string) (err error) {
 func hostRoot(root string) fs.FS { return os.DirFS(cmp.Or(root, "/")) }
 
 func tableName(t *firewall.Table) string {
-	return map[bool]string{false: "iptables", true: "ip6tables"}[t.Family == nftables.TableFamilyIPv6] + map[bool]string{false: "-nft", true: "-legacy"}[t.Legacy]
+	program := "iptables"
+	if t.Family == nftables.TableFamilyIPv6 {
+		program = "ip6tables"
+	}
+	if t.Legacy {
+		return program + "-legacy"
+	}
+	return program + "-nft"
 }
 
 const notePrefix = "forward-policy-"
@@ -169,7 +185,10 @@ func configured(root fs.FS, six bool) string {
 	if saved := fix.ReadSaved(root, "filter", six); saved.Has(":FORWARD DROP") && !saved.Has(":DOCKER ") { // a dump has Docker's policy
 		return saved.Path + " sets the policy"
 	}
-	key := map[bool]string{false: "net.ipv4.ip_forward", true: "net.ipv6.conf.all.forwarding"}[six]
+	key := "net.ipv4.ip_forward"
+	if six {
+		key = "net.ipv6.conf.all.forwarding"
+	}
 	if path, value := fix.ConfiguredSysctl(root, key); value == "1" {
 		return path + " turns forwarding on, and Docker then sets no policy"
 	}

@@ -105,9 +105,10 @@ func (l listing) allowlist() (found []rule) {
 		for _, r := range l.chains[queue[0]] {
 			in, out := r.value("-i"), r.value("-o")
 			// Before release 28, Docker has its rules in FORWARD. An internal network has only the one within its bridge.
-			written := queue[0] == "FORWARD" && (docker(in) || docker(out) || in != "" && in == out || oldMesh.MatchString(r.spec))
+			dockersRule := func() bool { return docker(in) || docker(out) || in != "" && in == out }
+			byProgram := queue[0] == "FORWARD" && (dockersRule() || oldMesh.MatchString(r.spec))
 			switch {
-			case r.target == "ACCEPT" && !written:
+			case r.target == "ACCEPT" && !byProgram:
 				found = append(found, r)
 			case l.has(r.target) && !seen[r.target] && !programChain.MatchString(r.target):
 				seen[r.target], queue = true, append(queue, r.target)

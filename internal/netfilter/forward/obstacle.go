@@ -77,7 +77,8 @@ func RoutedObstacles(r Routed) ([]string, error) {
 	var flows []flow
 	for _, block := range r.Blocks {
 		// No container has this address, so a network policy does not count. Nor does a rule for ping, as ufw has one.
-		p := firewall.Packet{In: strings.TrimSuffix(anyVeth, "*") + "0", Out: r.Device, Src: block.Addr(), Dst: block.Addr(), Protocol: unix.IPPROTO_TCP}
+		veth := strings.TrimSuffix(anyVeth, "*") + "0"
+		p := firewall.Packet{In: veth, Out: r.Device, Src: block.Addr(), Dst: block.Addr(), Protocol: unix.IPPROTO_TCP}
 		for _, p := range []firewall.Packet{p, p.Answer()} {
 			flows = append(flows, flow{
 				description: fmt.Sprintf("traffic between the containers in %v and other hosts", block), packet: p,
@@ -108,6 +109,9 @@ func farFrom(a netip.Addr) netip.Addr {
 // such a rule may name the gateway interface and any address, or the subnet and an uplink.
 func (h host) blocker(c *firewall.Chain, f flow) (_ firewall.Rule, blocked bool) {
 	p := f.packet
+	if !c.Sees(p.Dst) {
+		return firewall.Rule{}, false
+	}
 	r := c.Follow(p)
 	if !r.Dropped || p.In != "*" && p.Out != "*" {
 		return r.Rule, r.Dropped
@@ -134,6 +138,7 @@ func (h host) blocker(c *firewall.Chain, f flow) (_ firewall.Rule, blocked bool)
 	return r.Rule, r.Dropped
 }
 
+// obstacles describes each forward chain of another program that drops one of the flows, with a fix.
 func (h host) obstacles(flows []flow) (out []string, err error) {
 	var own firewall.Table
 	rules, err := firewall.ReadLive(func(c *firewall.Chain) bool {
@@ -146,37 +151,58 @@ func (h host) obstacles(flows []flow) (out []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	published := slices.ContainsFunc(own.Chains(), func(name string) bool { return strings.HasSuffix(name, portsSuffix) })
+	hasPorts := slices.ContainsFunc(own.Chains(), func(name string) bool { return strings.HasSuffix(name, portsSuffix) })
+	if !hasPorts {
+		flows = slices.DeleteFunc(slices.Clone(flows), func(f flow) bool { return f.published })
+	}
 	for _, c := range rules.Chains {
-		var (
-			description string
-			at          firewall.Rule
-			accept      []fix.Rule
-			done        = map[bool]bool{} // by flow.published
-		)
-		for _, f := range flows {
-			if done[f.published] || f.published && !published || !c.Sees(f.packet.Dst) {
-				continue
-			}
-			// One fix has one place. Another rule that drops is reported next.
-			if r, blocked := h.blocker(c, f); blocked && (description == "" || r.Chain == at.Chain && r.Number == at.Number) {
-				if description == "" {
-					description, at = f.description, r
-				}
-				accept, done[f.published] = append(accept, f.rules()...), true
-			}
+		if o := h.firstObstacle(c, flows); o != nil {
+			out = append(out, h.describe(c, o))
 		}
-		if description == "" {
-			continue
-		}
-		for i := range accept {
-			accept[i].Except = guestSubnets(h.devices())
-		}
-		table := "the nftables table " + nft.FamilyName(c.Table.Family) + " " + c.Table.Name
-		if c.Table.Legacy {
-			table = c.Iptables()
-		}
-		out = append(out, fmt.Sprintf("chain %s of %s drops %s: %v", c.Name, table, description, fix.At(at).Allow(fix.Host(), accept...)))
 	}
 	return out, nil
+}
+
+// obstacle is a rule or policy that drops traffic which has to pass.
+type obstacle struct {
+	rule    firewall.Rule
+	traffic string     // the description of the first flow that it drops
+	accept  []fix.Rule // the rules that would let the traffic pass
+}
+
+// firstObstacle returns what drops the first blocked flow in a chain, or nil if all flows pass.
+func (h host) firstObstacle(c *firewall.Chain, flows []flow) *obstacle {
+	for i, f := range flows {
+		rule, blocked := h.blocker(c, f)
+		if !blocked {
+			continue
+		}
+		o := &obstacle{rule: rule, traffic: f.description, accept: f.rules()}
+		// Flows to published ports share one set of accepting rules, and all other flows share another. The fix includes both sets
+		// only if the same rule drops both kinds, because a fix has one position. Another rule is reported after this one is fixed.
+		for _, other := range flows[i+1:] {
+			if other.published == f.published {
+				continue
+			}
+			r, blocked := h.blocker(c, other)
+			if blocked && r.Chain == rule.Chain && r.Number == rule.Number {
+				o.accept = slices.Concat(o.accept, other.rules())
+				break
+			}
+		}
+		return o
+	}
+	return nil
+}
+
+// describe returns the message for an obstacle in a chain, with its fix.
+func (h host) describe(c *firewall.Chain, o *obstacle) string {
+	for i := range o.accept {
+		o.accept[i].Except = guestSubnets(h.devices())
+	}
+	table := "the nftables table " + nft.FamilyName(c.Table.Family) + " " + c.Table.Name
+	if c.Table.Legacy {
+		table = c.Iptables()
+	}
+	return fmt.Sprintf("chain %s of %s drops %s: %v", c.Name, table, o.traffic, fix.At(o.rule).Allow(fix.Host(), o.accept...))
 }

@@ -24,20 +24,21 @@ const (
 // oldMesh matches the rules that release be8732c wrote in pairs for the routing mesh.
 var oldMesh = lazyregexp.MustCompile(`^-[io] ` + gatewayPrefix + `\d+ -m conntrack --ctstate DNAT -j ACCEPT$`)
 
-// snapshot is one filter table, and what else decides about it.
+// snapshot is one filter table, with the facts about the host that its plan depends on.
 type snapshot struct {
 	listing
 	six     bool
 	devices []device
-	// configured is a reason outside the table to take a policy of DROP for the operator's; "" = there is none.
+	// configured is evidence from outside the table that the operator set the policy of DROP; "" = none.
 	configured string
-	parked     bool // the chain was open until the last container went
+	parked     bool // the chain accepted the traffic of containers until the last container was removed
 }
 
 // plan is the change to one filter table.
 type plan struct {
 	commands []string // for iptables-restore --noflush; nil = none
-	// lapsing is why the Keeper would not add the rules for containers again that it keeps now; "" = it would.
+	// lapsing is set if the rules for containers stay only because they exist already. It says why the policy of DROP seems to be
+	// the operator's. The Keeper will not restore those rules after a reboot or a firewall reload.
 	lapsing string
 }
 
@@ -52,8 +53,8 @@ func (s snapshot) old(r rule, owner Owner) bool {
 	return oldMesh.MatchString(r.spec) && has("-i") && has("-o")
 }
 
-// operators returns why a policy of DROP may be the operator's although Docker runs, or "".
-func (s snapshot) operators() string {
+// operatorEvidence returns a sign that the operator, and not Docker, set the policy of DROP. It returns "" if there is none.
+func (s snapshot) operatorEvidence() string {
 	if s.policies["INPUT"] == "DROP" {
 		return "the policy of INPUT is DROP too"
 	}
@@ -67,6 +68,26 @@ func (s snapshot) operators() string {
 func (s snapshot) open() bool {
 	return s.parked || slices.ContainsFunc(s.chains["FORWARD"], func(r rule) bool { return r.target == chain }) &&
 		slices.ContainsFunc(s.chains[chain], func(r rule) bool { return !oldMesh.MatchString(r.spec) })
+}
+
+// admitsContainers reports whether the chain may accept the traffic of containers despite a policy of DROP. It may if Docker set
+// that policy. lapsing is as in plan.
+func (s snapshot) admitsContainers() (admits bool, lapsing string) {
+	if !s.has("DOCKER") || fix.UfwActive(slices.Collect(maps.Keys(s.chains))) {
+		return false, ""
+	}
+	if slices.ContainsFunc(s.allowlist(), rule.forContainers) { // the operator has chosen what containers may do
+		return false, ""
+	}
+	evidence := s.operatorEvidence()
+	if evidence == "" {
+		return true, ""
+	}
+	// A rule that the operator adds for another purpose must not cut off the containers that run.
+	if s.open() {
+		return true, evidence
+	}
+	return false, ""
 }
 
 // wanted returns the rules of the chain. closed says that a rule of FORWARD drops all that reaches it.
@@ -84,14 +105,15 @@ func (s snapshot) wanted(t Traffic, closed bool) (specs []string, lapsing string
 		return specs, ""
 	}
 	bridges := slices.Concat(s.dockerBridges(), names(s.devices, func(d device) bool { return dockerBridge.MatchString(d.name) }))
-	if t.containers() && s.has("DOCKER") && !fix.UfwActive(slices.Collect(maps.Keys(s.chains))) && !slices.ContainsFunc(s.allowlist(), rule.forContainers) {
-		// A rule that the operator adds for another purpose must not cut off the containers that run.
-		if why := s.operators(); why == "" || s.open() {
-			lapsing = why
-			add("ACCEPT", t.containerRules(names(s.devices, func(d device) bool {
-				return d.leadsOut() && !slices.Contains(bridges, d.name) && plainDevice.MatchString(d.name)
-			}))...)
-		}
+	var admitted bool
+	if t.containers() {
+		admitted, lapsing = s.admitsContainers()
+	}
+	if admitted {
+		outward := names(s.devices, func(d device) bool {
+			return d.leadsOut() && !slices.Contains(bridges, d.name) && plainDevice.MatchString(d.name)
+		})
+		add("ACCEPT", t.containerRules(outward)...)
 	}
 	// Pods reach every device, and whoever has a route reaches them. Only Docker's bridges stay closed.
 	if len(t.Pods) > 0 {
@@ -107,53 +129,82 @@ func (s snapshot) wanted(t Traffic, closed bool) (specs []string, lapsing string
 	return specs, lapsing
 }
 
-// makePlan returns the transaction that gives a table the owner's chain for some traffic. It replaces the rules of be8732c too.
-func makePlan(s snapshot, t Traffic, owner Owner) (p plan) {
-	jump := fmt.Sprintf("-m comment --comment %s -j %s", owner, chain)
-	var others, old, jumps []rule
-	at, foreign := 0, false // at is the number of other rules ahead of the jump
+// forwardRules are the rules of FORWARD, grouped by who wrote them.
+type forwardRules struct {
+	old     []rule // written for the owner by release be8732c
+	jumps   []rule // the owner's jumps to the chain
+	others  []rule
+	foreign bool // one of the others jumps to the chain, which therefore has another owner
+
+	jumpAt int // the number of other rules ahead of the owner's last jump
+	end    int // the number of other rules that belong ahead of the jump
+}
+
+func (s snapshot) forwardRules(owner Owner) (f forwardRules) {
 	for _, r := range s.chains["FORWARD"] {
 		switch {
 		case s.old(r, owner):
-			old = append(old, r)
+			f.old = append(f.old, r)
 		case r.target == chain && r.comment == string(owner):
-			jumps, at = append(jumps, r), len(others)
+			f.jumps = append(f.jumps, r)
+			f.jumpAt = len(f.others)
 		default:
-			others, foreign = append(others, r), foreign || r.target == chain
+			f.others = append(f.others, r)
+			f.foreign = f.foreign || r.target == chain
 		}
 	}
 	// The jump comes last, but ahead of a rule that drops everything, with which some distributions end the chain.
-	end := slices.IndexFunc(others, func(r rule) bool { return r.target == "DOCKER-USER" }) + 1
-	for end < len(others) && !s.ends(others[end], 0) {
-		end++
+	f.end = slices.IndexFunc(f.others, func(r rule) bool { return r.target == "DOCKER-USER" }) + 1
+	for f.end < len(f.others) && !s.ends(f.others[f.end], 0) {
+		f.end++
 	}
-	var specs []string
-	if !foreign {
-		specs, p.lapsing = s.wanted(t, end < len(others))
+	return f
+}
+
+// jumpInPlace reports whether the owner has exactly one jump, which need not move.
+func (f forwardRules) jumpInPlace() bool {
+	if len(f.jumps) != 1 || f.jumpAt > f.end {
+		return false
 	}
 	// Calico moves an accepting rule to the end again and again. The order of such rules and the jump makes no difference.
-	placed := len(specs) > 0 && len(jumps) == 1 && at <= end && !slices.ContainsFunc(others[at:end], func(r rule) bool { return r.target != "ACCEPT" })
+	return !slices.ContainsFunc(f.others[f.jumpAt:f.end], func(r rule) bool { return r.target != "ACCEPT" })
+}
+
+// makePlan returns the transaction that gives a table the owner's chain for some traffic. It replaces the rules of be8732c too.
+func makePlan(s snapshot, t Traffic, owner Owner) (p plan) {
+	jump := fmt.Sprintf("-m comment --comment %s -j %s", owner, chain)
+	f := s.forwardRules(owner)
+	closed := f.end < len(f.others)
+	var specs []string
+	if !f.foreign {
+		specs, p.lapsing = s.wanted(t, closed)
+	}
 	if len(specs) > 0 && !slices.EqualFunc(s.chains[chain], specs, func(r rule, spec string) bool { return r.spec == spec }) {
 		p.commands = append(p.commands, ":"+chain+" - [0:0]") // creates or flushes it
 		for _, spec := range specs {
 			p.commands = append(p.commands, "-A "+chain+" "+spec)
 		}
 	}
-	if !placed {
-		old = append(old, jumps...)
+	keepJump := len(specs) > 0 && f.jumpInPlace()
+	obsolete := f.old
+	if !keepJump {
+		obsolete = append(obsolete, f.jumps...)
 	}
-	for _, r := range old {
+	for _, r := range obsolete {
 		p.commands = append(p.commands, "-D FORWARD "+r.spec)
 	}
+	if keepJump || f.foreign {
+		return p
+	}
 	switch {
-	case placed || foreign:
-	case len(specs) == 0 && s.has(chain):
-		p.commands = append(p.commands, "-F "+chain, "-X "+chain)
 	case len(specs) == 0:
-	case end == len(others):
-		p.commands = append(p.commands, "-A FORWARD "+jump)
+		if s.has(chain) {
+			p.commands = append(p.commands, "-F "+chain, "-X "+chain)
+		}
+	case closed:
+		p.commands = append(p.commands, fmt.Sprintf("-I FORWARD %d %s", f.end+1, jump))
 	default:
-		p.commands = append(p.commands, fmt.Sprintf("-I FORWARD %d %s", end+1, jump))
+		p.commands = append(p.commands, "-A FORWARD "+jump)
 	}
 	return p
 }
