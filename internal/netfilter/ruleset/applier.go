@@ -27,7 +27,11 @@ const (
 	share, minPause, maxPause = 5, 20 * time.Millisecond, time.Second
 )
 
-var cannotRouteReplies = &health.Check{Level: slog.LevelWarn, Once: true, Message: "cannot route the replies of published ports by the host's routing rules; will retry"}
+var cannotRouteReplies = &health.Check{
+	Level:   slog.LevelWarn,
+	Once:    true,
+	Message: "cannot route the replies of published ports by the host's routing rules; will retry",
+}
 
 // Applier keeps the host's rules and routes in line with a Spec. Each Set method replaces one part of the Spec, and returns when the
 // kernel has it. After an error the kernel has that part's old rules, and Run retries. The Applier keeps the arguments.
@@ -58,7 +62,15 @@ type Applier struct {
 
 // New returns an Applier that knows no part yet. Call Run, and Close afterwards.
 func New(log *slog.Logger) *Applier {
-	a := &Applier{log: log, health: health.New(log), wake: loop.NewSignal(), flows: newSweeper(log), routed: map[uint32]*Network{}, known: map[part]bool{}, ruleErrors: map[part]error{}}
+	a := &Applier{
+		log:        log,
+		health:     health.New(log),
+		wake:       loop.NewSignal(),
+		flows:      newSweeper(log),
+		routed:     map[uint32]*Network{},
+		known:      map[part]bool{},
+		ruleErrors: map[part]error{},
+	}
 	a.retry = loop.Backoff{Min: retryAfter, Max: checkEvery}
 	a.table.Changed = a.wake.Notify
 	return a
@@ -234,7 +246,10 @@ func (a *Applier) writeRoutes(s *Spec) {
 	}
 	change := diffRouting(have, want, a.isKnown)
 	a.routeErrors = change.apply()
-	a.noRoutes = len(want.routes) == 0 && !slices.ContainsFunc(have.routes, func(r route) bool { p, _ := r.part(); return p != reservedPart })
+	a.noRoutes = len(want.routes) == 0 && !slices.ContainsFunc(have.routes, func(r route) bool {
+		p, _ := r.part()
+		return p != reservedPart
+	})
 }
 
 // writeRules writes all parts in one transaction. If that fails it writes them one by one, because a kernel may lack what one of them
@@ -245,19 +260,12 @@ func (a *Applier) writeRules(s *Spec) (active bool) {
 	changed, err := a.table.write(want, include)
 	a.wrote = err == nil
 	if err != nil {
-		for p := range a.known {
-			only := func(q part) bool { return q == p && include(p) }
-			rules := s.rules(only)
-			// A kernel without nftables has no rules to remove.
-			did, err := a.table.write(rules, only)
-			changed = changed || did
-			if err != nil && include(p) && (len(rules.Chains) > 0 || !nft.Unsupported(err)) {
-				a.ruleErrors[p] = err
-			}
-		}
+		changed = a.writeEachPart(s, include) || changed
 	}
-	gap := a.table.Interrupted() && (changed || wrote && a.wrote) // a failed transaction makes it read the table too
-	if changed && gap && wrote && a.wrote {
+	// A failed transaction also counts as an interruption, because the table is read again. That alone does not mean that rules were lost.
+	bothSucceeded := wrote && a.wrote
+	gap := a.table.Interrupted() && (changed || bothSucceeded)
+	if changed && gap && bothSucceeded {
 		a.log.Warn("restored the NAT rules for containers, which something else had changed")
 		a.repairs++
 	}
@@ -269,9 +277,28 @@ func (a *Applier) writeRules(s *Spec) (active bool) {
 	}
 	active = len(want.Chains) > 0
 	if !active { // stop watching
-		_, a.wrote = a.table.Close(), false // nothing is pending
+		_ = a.table.Close() // nothing is pending
+		a.wrote = false
 	}
 	return active
+}
+
+// writeEachPart writes each included part in a transaction of its own, and records the errors in a.ruleErrors.
+func (a *Applier) writeEachPart(s *Spec, include func(part) bool) (changed bool) {
+	for p := range a.known {
+		only := func(q part) bool { return q == p && include(p) }
+		rules := s.rules(only)
+		did, err := a.table.write(rules, only)
+		changed = changed || did
+		if err == nil || !include(p) {
+			continue
+		}
+		if len(rules.Chains) == 0 && nft.Unsupported(err) { // a kernel without nftables has no rules to remove
+			continue
+		}
+		a.ruleErrors[p] = err
+	}
+	return changed
 }
 
 // Check restores what other programs have changed, and retries what has failed. It returns when the next check is due.

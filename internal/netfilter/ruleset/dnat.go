@@ -52,6 +52,14 @@ const (
 
 // addDNATRules turns each published port into a DNAT rule. Rules for one address of the host come before those for all.
 func (n *Network) addDNATRules(r *nft.Rules) {
+	targets, ports := n.portsByTarget()
+	for _, t := range targets {
+		t.addRules(r, ports[t])
+	}
+}
+
+// portsByTarget groups the published ports. It returns the targets in the order of their rules.
+func (n *Network) portsByTarget() ([]target, map[target][]portPair) {
 	var one, all []target
 	ports := map[target][]portPair{}
 	for _, p := range n.Published {
@@ -61,7 +69,7 @@ func (n *Network) addDNATRules(r *nft.Rules) {
 			}
 			t := target{p.Protocol(), p.Address, a}
 			switch {
-			case ports[t] != nil:
+			case ports[t] != nil: // already listed
 			case t.oneAddress():
 				one = append(one, t)
 			default:
@@ -70,31 +78,33 @@ func (n *Network) addDNATRules(r *nft.Rules) {
 			ports[t] = append(ports[t], portPair{p.Port, p.ToPort})
 		}
 	}
-	for _, t := range append(one, all...) {
-		var where []expr.Any
-		if t.oneAddress() {
-			where = within(nft.Destination, netip.PrefixFrom(t.host, t.host.BitLen()))
-		} else if t.container.Is6() { // the kernel routes nothing from ::1, so there would be no reply
-			where = nft.Not(within(nft.Destination, netip.PrefixFrom(netip.IPv6Loopback(), 128)))
+	return append(one, all...), ports
+}
+
+// addRules adds the DNAT rules for the ports of a target. If a port of the host is listed twice, the first pair wins.
+func (t target) addRules(r *nft.Rules, pairs []portPair) {
+	var where []expr.Any
+	if t.oneAddress() {
+		where = within(nft.Destination, netip.PrefixFrom(t.host, t.host.BitLen()))
+	} else if t.container.Is6() { // the kernel routes nothing from ::1, so there would be no reply
+		where = nft.Not(within(nft.Destination, netip.PrefixFrom(netip.IPv6Loopback(), 128)))
+	}
+	add := func(port ...expr.Any) {
+		r.Add("published", nft.OfFamily(t.container), where, nft.Protocol(t.protocol), port, nft.DNAT(t.container))
+	}
+	slices.SortStableFunc(pairs, func(a, b portPair) int { return cmp.Compare(a.host, b.host) })
+	pairs = slices.CompactFunc(pairs, func(a, b portPair) bool { return a.host == b.host })
+	if len(pairs) <= fewPorts {
+		for _, p := range pairs {
+			add(append(nft.DestinationPort().Is(nft.U16(p.host)...), nft.LoadPort(p.container)...)...)
 		}
-		add := func(port ...expr.Any) {
-			r.Add("published", nft.OfFamily(t.container), where, nft.Protocol(t.protocol), port, nft.DNAT(t.container))
+		return
+	}
+	for some := range slices.Chunk(pairs, portsPerMap) {
+		elements := make([]nftables.SetElement, len(some))
+		for i, p := range some {
+			elements[i] = nftables.SetElement{Key: nft.U16(p.host), Val: nft.U16(p.container)}
 		}
-		pairs := ports[t]
-		slices.SortStableFunc(pairs, func(a, b portPair) int { return cmp.Compare(a.host, b.host) })
-		pairs = slices.CompactFunc(pairs, func(a, b portPair) bool { return a.host == b.host })
-		if len(pairs) <= fewPorts {
-			for _, p := range pairs {
-				add(append(nft.DestinationPort().Is(nft.U16(p.host)...), nft.LoadPort(p.container)...)...)
-			}
-			continue
-		}
-		for some := range slices.Chunk(pairs, portsPerMap) {
-			elements := make([]nftables.SetElement, len(some))
-			for i, p := range some {
-				elements[i] = nftables.SetElement{Key: nft.U16(p.host), Val: nft.U16(p.container)}
-			}
-			add(nft.DestinationPort().Load(), nft.Map(nftables.TypeInetService, nft.PortRegister, elements))
-		}
+		add(nft.DestinationPort().Load(), nft.Map(nftables.TypeInetService, nft.PortRegister, elements))
 	}
 }

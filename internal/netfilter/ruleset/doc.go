@@ -4,7 +4,8 @@
 // A Spec is the desired state. Two pure functions turn it into rules and routes:
 //
 //	spec.go      the input, and its parts
-//	rules.go     Spec.rules, which returns the table "inet overlayd-nat"; package balance adds the services, and package enforce the pods' policy
+//	rules.go     Spec.rules, which returns the table "inet overlayd-nat"; package balance adds the services,
+//	             and package enforce the pods' policy
 //	network.go   NAT and isolation, for every kind of network
 //	bridged.go   how packets reach those rules on bridged networks; dnat.go and snat.go have their published ports
 //	routed.go    the same for routed networks, and their source check

@@ -43,14 +43,18 @@ func RemoveRoutes() error {
 		}
 	}
 	for _, r := range main {
-		if dst := lookup.Destination(&r); dst.Bits() > lookup.MaxDefaultBits && r.Protocol != blockProtocol && slices.ContainsFunc(subnets, dst.Overlaps) {
+		// A specific route of the host into an encrypted subnet keeps working, as it did under the routing rules.
+		dst := lookup.Destination(&r)
+		isSpecific := dst.Bits() > lookup.MaxDefaultBits && r.Protocol != blockProtocol
+		if isSpecific && slices.ContainsFunc(subnets, dst.Overlaps) {
 			except = append(except, dst)
 		}
 	}
 	b := new(builder)
 	b.blockEncrypted(subnets, except)
 	b.Keep = func(string) bool { return true }
-	if _, err := nft.With(family, TableName, func(t *nft.Table) (nft.Change, error) { return t.Apply(&b.Ruleset) }); err != nil && !nft.Unsupported(err) {
+	_, err = nft.With(family, TableName, func(t *nft.Table) (nft.Change, error) { return t.Apply(&b.Ruleset) })
+	if err != nil && !nft.Unsupported(err) {
 		return err
 	}
 	return setRouting(routing{}, allParts)

@@ -58,7 +58,8 @@ func (r *route) part() (_ part, ok bool) {
 	case r.protocol == blockProtocol && r.metric > firstMetric:
 		return routedPart(uint32(r.metric - firstMetric)), true
 	}
-	return reservedPart, r.protocol == reservedProtocol && r.kind == unix.RTN_UNREACHABLE // the host may be an endpoint, whose routes have that protocol
+	// The type matters, because the host may be an endpoint, whose routes have the same protocol.
+	return reservedPart, r.protocol == reservedProtocol && r.kind == unix.RTN_UNREACHABLE
 }
 
 // rule is a routing rule that this package owns.
@@ -78,8 +79,9 @@ func (r *rule) part() (_ part, ok bool) {
 	if r.mark != 0 {
 		return uplinksPart, r.protocol == lastingProtocol && r.mark-firstUplinkMark < maxUplinks
 	}
-	return clusterPart, r.priority == encryptedPriority && (r.protocol == lastingProtocol || r.protocol == reservedProtocol) &&
-		(r.table == unix.RT_TABLE_MAIN && r.suppress > 0 || r.table == encryptedTable)
+	ownProtocol := r.protocol == lastingProtocol || r.protocol == reservedProtocol
+	skipsDefaultRoutes := r.table == unix.RT_TABLE_MAIN && r.suppress > 0 // see routing.instead
+	return clusterPart, r.priority == encryptedPriority && ownProtocol && (skipsDefaultRoutes || r.table == encryptedTable)
 }
 
 // routing is a set of routes, and routing rules in the order of their evaluation.
@@ -161,7 +163,8 @@ func reserved(subnets []netip.Prefix) (out routing) {
 		if s.Addr().Is4() {
 			last := binary.BigEndian.Uint32(s.Addr().AsSlice()) | (1<<(32-s.Bits()) - 1)
 			dst := netip.PrefixFrom(netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, last))), 32)
-			out.routes = append(out.routes, route{routeKey: routeKey{table: unix.RT_TABLE_MAIN, dst: dst}, kind: unix.RTN_UNREACHABLE, protocol: reservedProtocol})
+			key := routeKey{table: unix.RT_TABLE_MAIN, dst: dst}
+			out.routes = append(out.routes, route{routeKey: key, kind: unix.RTN_UNREACHABLE, protocol: reservedProtocol})
 		}
 	}
 	return out
@@ -178,6 +181,14 @@ type routingChange struct {
 // out of order.
 func diffRouting(have, want routing, include func(part) bool) (c routingChange) {
 	counts := func(p part, ours bool) bool { return ours && include(p) }
+	c.diffRoutes(have, want, counts)
+	c.diffRules(have, want, counts)
+	return c
+}
+
+// diffRoutes lists the routes to replace and to delete. It ignores those for which counts is false.
+// If two wanted routes have the same key, the first one wins.
+func (c *routingChange) diffRoutes(have, want routing, counts func(p part, ours bool) bool) {
 	old := map[routeKey]route{}
 	for _, r := range have.routes {
 		if counts(r.part()) {
@@ -196,7 +207,10 @@ func diffRouting(have, want routing, include func(part) bool) (c routingChange) 
 			c.deleteRoutes = append(c.deleteRoutes, r)
 		}
 	}
+}
 
+// diffRules lists the routing rules to add, to move and to delete. It ignores those for which counts is false.
+func (c *routingChange) diffRules(have, want routing, counts func(p part, ours bool) bool) {
 	type group struct{ family, priority int }
 	next := map[group]int{} // where in have.rules the next rule of a group may be
 	for _, r := range want.rules {
@@ -207,10 +221,11 @@ func diffRouting(have, want routing, include func(part) bool) (c routingChange) 
 			continue // their order does not matter
 		}
 		g, at := group{r.family, r.priority}, slices.Index(have.rules, r)
-		if at >= next[g] {
+		if at >= next[g] { // the rule exists, and follows its predecessor
 			next[g] = at + 1
 			continue
 		}
+		// The kernel appends the rule to its group, so all later rules of the group have to be added again too.
 		next[g] = len(have.rules)
 		if at >= 0 {
 			c.misplacedRules = append(c.misplacedRules, r)
@@ -222,5 +237,4 @@ func diffRouting(have, want routing, include func(part) bool) (c routingChange) 
 			c.deleteRules = append(c.deleteRules, r)
 		}
 	}
-	return c
 }

@@ -28,49 +28,24 @@ type foreignRules struct {
 
 // readRouting returns the rules that may be this package's, its routes if routes is set, and what follows from the other rules.
 func readRouting(routes bool) (have routing, foreign foreignRules, err error) {
-	have.routes, err = nldump.Retry(func() (own []route, err error) {
-		if !routes {
-			return nil, nil
+	if routes {
+		have.routes, err = nldump.Retry(listOwnRoutes)
+		if err != nil {
+			return have, foreign, fmt.Errorf("list the routes: %w", err)
 		}
-		err = netlink.RouteListFilteredIter(netlink.FAMILY_ALL, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
-			found := route{routeKey: routeKey{r.Table, prefixOf(r.Dst), r.Priority}, kind: r.Type, protocol: int(r.Protocol)}
-			if found.dst.Addr().Is6() && found.metric == defaultMetric6 {
-				found.metric = 0
-			}
-			if via, ok := netip.AddrFromSlice(r.Gw); ok {
-				found.via, found.device = via.Unmap(), r.LinkIndex
-			}
-			if r.Table == lookup.SteeringTable {
-				found.readSteered(&r)
-			}
-			if _, ours := found.part(); ours {
-				own = append(own, found)
-			}
-			return true
-		})
-		return own, err
-	})
-	if err != nil {
-		return have, foreign, fmt.Errorf("list the routes: %w", err)
 	}
 	foreign.steeringPriority = lastSteeringPriority
 	for _, family := range []int{unix.AF_INET, unix.AF_INET6} {
 		rules, err := nldump.Retry(func() ([]netlink.Rule, error) { return netlink.RuleList(family) })
-		if err != nil && !errors.Is(err, unix.EOPNOTSUPP) && !errors.Is(err, unix.EAFNOSUPPORT) { // a kernel may lack policy routing or IPv6
+		unsupported := errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EAFNOSUPPORT) // a kernel may lack policy routing or IPv6
+		if err != nil && !unsupported {
 			return have, foreign, fmt.Errorf("list the routing rules: %w", err)
 		}
 		foreign.steeringPriority = min(foreign.steeringPriority, steeringPriority(rules))
 		for _, r := range rules {
-			found := rule{family, max(r.Priority, 0), int(r.Protocol), r.Mark, r.Table, max(r.SuppressPrefixlen, 0), selectorOf(&r)}
-			plain := r.Dst == nil && r.IifName == "" && r.OifName == "" && r.Tos == 0 && !r.Invert && r.IPProto == 0 && r.Dport == nil && r.Sport == nil && r.UIDRange == nil
-			switch {
-			case r.Table == lookup.SteeringTable:
-				have.rules = append(have.rules, found)
-			case !plain:
-			case r.Src == nil:
-				have.rules = append(have.rules, found)
-			case r.Mark == 0 && r.SuppressPrefixlen < 0 && r.Priority > 0 && r.Priority <= encryptedPriority &&
-				!slices.Contains([]int{unix.RT_TABLE_UNSPEC, unix.RT_TABLE_MAIN, unix.RT_TABLE_LOCAL}, r.Table):
+			if mayBeOwnRule(&r) {
+				have.rules = append(have.rules, ruleFromKernel(family, &r))
+			} else if isUplinkRule(&r) {
 				foreign.uplinks = append(foreign.uplinks, Uplink{prefixOf(r.Src), r.Table, r.Priority})
 			}
 		}
@@ -78,9 +53,65 @@ func readRouting(routes bool) (have routing, foreign foreignRules, err error) {
 	return have, foreign, nil
 }
 
+// listOwnRoutes returns this package's routes in all tables.
+func listOwnRoutes() (own []route, err error) {
+	allTables := &netlink.Route{Table: unix.RT_TABLE_UNSPEC}
+	err = netlink.RouteListFilteredIter(netlink.FAMILY_ALL, allTables, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
+		found := route{routeKey: routeKey{r.Table, prefixOf(r.Dst), r.Priority}, kind: r.Type, protocol: int(r.Protocol)}
+		if found.dst.Addr().Is6() && found.metric == defaultMetric6 {
+			found.metric = 0
+		}
+		if via, ok := netip.AddrFromSlice(r.Gw); ok {
+			found.via, found.device = via.Unmap(), r.LinkIndex
+		}
+		if r.Table == lookup.SteeringTable {
+			found.readSteered(&r)
+		}
+		if _, ours := found.part(); ours {
+			own = append(own, found)
+		}
+		return true
+	})
+	return own, err
+}
+
+func ruleFromKernel(family int, r *netlink.Rule) rule {
+	return rule{
+		family:   family,
+		priority: max(r.Priority, 0),
+		protocol: int(r.Protocol),
+		mark:     r.Mark,
+		table:    r.Table,
+		suppress: max(r.SuppressPrefixlen, 0),
+		match:    selectorOf(r),
+	}
+}
+
+// mayBeOwnRule reports whether a routing rule has a form that this package writes. rule.part decides whose it is.
+func mayBeOwnRule(r *netlink.Rule) bool {
+	return r.Table == lookup.SteeringTable || r.Src == nil && !hasOtherSelectors(r)
+}
+
+// isUplinkRule reports whether a routing rule sends all packets from a source prefix to a custom table, ahead of the main table.
+func isUplinkRule(r *netlink.Rule) bool {
+	bySourceOnly := r.Src != nil && r.Mark == 0 && !hasOtherSelectors(r)
+	beforeMain := r.Priority > 0 && r.Priority <= encryptedPriority
+	customTable := !slices.Contains([]int{unix.RT_TABLE_UNSPEC, unix.RT_TABLE_MAIN, unix.RT_TABLE_LOCAL}, r.Table)
+	return bySourceOnly && beforeMain && customTable && r.SuppressPrefixlen < 0
+}
+
+// hasOtherSelectors reports whether a routing rule is inverted, or selects by more than the source and the mark.
+func hasOtherSelectors(r *netlink.Rule) bool {
+	byDevice := r.IifName != "" || r.OifName != ""
+	byIPHeader := r.Dst != nil || r.Tos != 0 || r.IPProto != 0
+	bySocket := r.Dport != nil || r.Sport != nil || r.UIDRange != nil
+	return r.Invert || byDevice || byIPHeader || bySocket
+}
+
 func (r *route) netlink() *netlink.Route {
 	out := &netlink.Route{
-		Table: r.table, Dst: lookup.Network(r.dst), Priority: r.metric, Type: r.kind, Protocol: netlink.RouteProtocol(r.protocol), Gw: r.via.AsSlice(), LinkIndex: r.device,
+		Table: r.table, Dst: lookup.Network(r.dst), Priority: r.metric, Type: r.kind,
+		Protocol: netlink.RouteProtocol(r.protocol), Gw: r.via.AsSlice(), LinkIndex: r.device,
 	}
 	if p, _ := r.part(); p == reservedPart {
 		out.Scope = netlink.SCOPE_LINK

@@ -65,8 +65,8 @@ type serviceChange struct {
 	before []*balance.Services
 }
 
-// judge finds the conntrack entries whose NAT disagrees with the current rules.
-type judge struct {
+// flowChecker finds the conntrack entries whose NAT disagrees with the current rules.
+type flowChecker struct {
 	changes
 	published map[port][]mapping
 	sources   map[netip.AddrPort]uint16 // see sourcePorts
@@ -78,82 +78,100 @@ type judge struct {
 	closed    prefixes // the subnets that outsiders reach only through DNAT
 }
 
-func newJudge(c changes, networks []Network, local prefixes) *judge {
-	j := &judge{changes: c, published: map[port][]mapping{}, sources: sourcePorts(networks), local: local}
+func newFlowChecker(c changes, networks []Network, local prefixes) *flowChecker {
+	fc := &flowChecker{changes: c, published: map[port][]mapping{}, sources: sourcePorts(networks), local: local}
 	for _, change := range c.services {
 		for _, old := range change.before {
-			j.balanced = append(j.balanced, change.now.Stale(old, local.contain))
+			fc.balanced = append(fc.balanced, change.now.Stale(old, local.contain))
 		}
 	}
 	for m := range mappingsOf(networks) {
-		j.published[m.port] = append(j.published[m.port], m)
+		fc.published[m.port] = append(fc.published[m.port], m)
 	}
 	for _, n := range networks {
-		for _, s := range n.Subnets {
-			j.subnets.add(s)
-			if n.Routed == nil {
-				j.bridged.add(s)
-				j.egress.add(s)
-			}
-			if !n.isOpen() && len(n.allowed()) == 0 {
-				j.closed.add(s)
-			}
-		}
-		if n.Routed != nil && n.masquerades() {
-			for _, block := range n.Routed.Blocks {
-				j.egress.add(block)
-			}
-		}
+		fc.addNetwork(&n)
 	}
-	return j
+	return fc
 }
 
-func (j *judge) stale(f ctflow.Flow) bool {
-	if slices.ContainsFunc(j.balanced, func(stale func(ctflow.Flow) bool) bool { return stale(f) }) {
+// addNetwork adds the prefixes of a network to the sets that they belong to.
+func (fc *flowChecker) addNetwork(n *Network) {
+	for _, s := range n.Subnets {
+		fc.subnets.add(s)
+		if n.Routed == nil {
+			fc.bridged.add(s)
+			fc.egress.add(s)
+		}
+		if !n.isOpen() && len(n.allowed()) == 0 {
+			fc.closed.add(s)
+		}
+	}
+	if n.Routed != nil && n.masquerades() {
+		for _, block := range n.Routed.Blocks {
+			fc.egress.add(block)
+		}
+	}
+}
+
+// stale reports whether a conntrack entry must be deleted.
+func (fc *flowChecker) stale(f ctflow.Flow) bool {
+	if slices.ContainsFunc(fc.balanced, func(stale func(ctflow.Flow) bool) bool { return stale(f) }) {
 		return true
 	}
 	from, to := f.Original.Src.Addr(), f.Reply.Src.Addr()
-	if j.released[from] || j.released[to] || keepsPorts(f.Original.Protocol) && (j.gone[from] || j.gone[to] || j.wrongDNAT(f)) {
+	if fc.released[from] || fc.released[to] {
 		return true
 	}
-	if j.wrongSourcePort(f) {
+	if keepsPorts(f.Original.Protocol) && (fc.gone[from] || fc.gone[to] || fc.wrongDNAT(f)) {
 		return true
 	}
-	if !j.gap || j.local.contain(from) || j.local.contain(to) {
+	if fc.wrongSourcePort(f) {
+		return true
+	}
+	return fc.gap && fc.bypassedRules(f)
+}
+
+// bypassedRules reports whether a forwarded flow can only have begun while the rules were missing.
+func (fc *flowChecker) bypassedRules(f ctflow.Flow) bool {
+	from, to := f.Original.Src.Addr(), f.Reply.Src.Addr()
+	if fc.local.contain(from) || fc.local.contain(to) {
 		return false
 	}
-	if j.egress.contain(from) && !j.subnets.contain(to) {
+	if fc.egress.contain(from) && !fc.subnets.contain(to) {
 		return f.Reply.Dst.Addr() == from // it is not masqueraded
 	}
-	source, target := j.subnets.find(from), j.subnets.find(to)
-	// It came in while the network was open.
-	return source != target && !f.DNAT() && (j.closed.contain(to) || source.IsValid() && target.IsValid())
+	source, target := fc.subnets.find(from), fc.subnets.find(to)
+	if source == target || f.DNAT() { // the rules allow traffic within a subnet, and to published ports
+		return false
+	}
+	betweenSubnets := source.IsValid() && target.IsValid()
+	return betweenSubnets || fc.closed.contain(to)
 }
 
 // wrongDNAT reports whether a flow to a host port has a different target than the port's current DNAT rule.
-func (j *judge) wrongDNAT(f ctflow.Flow) bool {
+func (fc *flowChecker) wrongDNAT(f ctflow.Flow) bool {
 	dst := f.Original.Dst.Addr()
 	p := port{f.Original.Protocol, f.Original.Dst.Port()}
-	if !j.gap && !j.ports[p] || !j.local.contain(dst) {
+	if !fc.gap && !fc.ports[p] || !fc.local.contain(dst) {
 		return false
 	}
-	for _, m := range j.published[p] {
+	for _, m := range fc.published[p] {
 		if m.to.Addr().Is4() == dst.Is4() && (!m.host.IsValid() || m.host.IsUnspecified() || m.host == dst) {
 			return f.Reply.Src != m.to
 		}
 	}
-	return f.DNAT() && j.bridged.contain(f.Reply.Src.Addr()) // keep the DNAT entries of other programs
+	return f.DNAT() && fc.bridged.contain(f.Reply.Src.Addr()) // keep the DNAT entries of other programs
 }
 
 // wrongSourcePort reports whether a container's UDP egress began before its port was published, or holds a port that it has lost.
-func (j *judge) wrongSourcePort(f ctflow.Flow) bool {
+func (fc *flowChecker) wrongSourcePort(f ctflow.Flow) bool {
 	from, seenAs := f.Original.Src, f.Reply.Dst
-	isEgress := j.bridged.contain(from.Addr()) && !j.subnets.contain(seenAs.Addr())
+	isEgress := fc.bridged.contain(from.Addr()) && !fc.subnets.contain(seenAs.Addr())
 	if f.Original.Protocol != unix.IPPROTO_UDP || !isEgress {
 		return false
 	}
-	want := j.sources[from]
-	changed := j.ports[port{unix.IPPROTO_UDP, want}] || j.ports[port{unix.IPPROTO_UDP, seenAs.Port()}]
+	want := fc.sources[from]
+	changed := fc.ports[port{unix.IPPROTO_UDP, want}] || fc.ports[port{unix.IPPROTO_UDP, seenAs.Port()}]
 	return changed && seenAs.Port() != want
 }
 
@@ -188,8 +206,9 @@ func (s *prefixes) contain(a netip.Addr) bool { return s.find(a).IsValid() }
 // localPrefixes returns the destinations of the local routes.
 func localPrefixes() (local prefixes, err error) {
 	filter := &netlink.Route{Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_LOCAL}
+	const filterBy = netlink.RT_FILTER_TABLE | netlink.RT_FILTER_TYPE
 	local, err = nldump.Retry(func() (found prefixes, err error) {
-		err = netlink.RouteListFilteredIter(netlink.FAMILY_ALL, filter, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_TYPE, func(r netlink.Route) bool {
+		err = netlink.RouteListFilteredIter(netlink.FAMILY_ALL, filter, filterBy, func(r netlink.Route) bool {
 			if p, err := netip.ParsePrefix(r.Dst.String()); err == nil {
 				found.add(p)
 			}

@@ -37,7 +37,7 @@ func TestStaleOnRoutedNetworks(t *testing.T) {
 		for egress, want := range map[Egress]bool{Masqueraded: c.stale, MasqueradedByCNI: c.stale, RoutedByOperator: c.ifOperators} {
 			n := routedExample()
 			n.Routed.Egress = egress
-			if got := newJudge(changes{gap: true}, []Network{bridgedExample(), n}, local).stale(c.flow); got != want {
+			if got := newFlowChecker(changes{gap: true}, []Network{bridgedExample(), n}, local).stale(c.flow); got != want {
 				t.Errorf("%s, with egress %d: stale is %v", name, egress, got)
 			}
 		}
@@ -67,7 +67,7 @@ func TestSourcePorts(t *testing.T) {
 	} {
 		f := flow(c.from, "192.0.2.9")
 		f.Reply.Dst = netip.AddrPortFrom(addrs("192.0.2.1")[0], c.seenAs)
-		j := newJudge(changes{ports: map[port]bool{{unix.IPPROTO_UDP, c.changed}: true}}, []Network{n}, prefixes{})
+		j := newFlowChecker(changes{ports: map[port]bool{{unix.IPPROTO_UDP, c.changed}: true}}, []Network{n}, prefixes{})
 		if j.stale(f) != c.stale {
 			t.Errorf("%+v is wrong", c)
 		}

@@ -72,7 +72,9 @@ func (o *routing) steer(s *Steering, priority int) {
 	}
 	for _, family := range families {
 		for _, match := range s.selectors(family) {
-			o.rules = append(o.rules, rule{family: family, priority: priority, protocol: lastingProtocol, table: lookup.SteeringTable, match: match})
+			o.rules = append(o.rules, rule{
+				family: family, priority: priority, protocol: lastingProtocol, table: lookup.SteeringTable, match: match,
+			})
 		}
 	}
 }

@@ -22,7 +22,11 @@ const sweepAgain = 5 * time.Second
 // Pods of a large cluster end all the time. So a sweep that is not urgent waits restFactor times as long as the last one took.
 const restFactor, longestRest = 100, 30 * time.Second
 
-var cannotSweep = &health.Check{Level: slog.LevelWarn, Once: true, Message: "cannot delete stale conntrack entries; UDP flows may miss their container; will retry"}
+var cannotSweep = &health.Check{
+	Level:   slog.LevelWarn,
+	Once:    true,
+	Message: "cannot delete stale conntrack entries; UDP flows may miss their container; will retry",
+}
 
 // sweeper deletes stale entries in the background. One dump of the table serves all updates since the last one.
 type sweeper struct {
@@ -50,7 +54,12 @@ func newSweeper(log *slog.Logger) *sweeper {
 }
 
 func noChanges() changes {
-	return changes{ports: map[port]bool{}, gone: map[netip.Addr]bool{}, released: map[netip.Addr]bool{}, services: map[uint32]*serviceChange{}}
+	return changes{
+		ports:    map[port]bool{},
+		gone:     map[netip.Addr]bool{},
+		released: map[netip.Addr]bool{},
+		services: map[uint32]*serviceChange{},
+	}
 }
 
 func (c changes) none() bool { return !c.urgent() && len(c.released) == 0 }
@@ -127,6 +136,13 @@ func (s *sweeper) start() {
 
 // note adds the differences between two versions of the rules.
 func (c *changes) note(before, after []Network) {
+	c.notePorts(before, after)
+	c.noteNewSubnets(before, after)
+	c.noteGoneContainers(before, after)
+}
+
+// notePorts records the ports that were published, unpublished or moved.
+func (c *changes) notePorts(before, after []Network) {
 	was, is := mappingsOf(before), mappingsOf(after)
 	for _, all := range []map[mapping]bool{was, is} {
 		for m := range all {
@@ -135,7 +151,11 @@ func (c *changes) note(before, after []Network) {
 			}
 		}
 	}
-	subnets, containers := map[netip.Prefix]bool{}, map[netip.Addr]bool{}
+}
+
+// noteNewSubnets records a gap if a subnet is new, because its flows may have begun without rules.
+func (c *changes) noteNewSubnets(before, after []Network) {
+	subnets := map[netip.Prefix]bool{}
 	for _, n := range before {
 		for _, s := range n.Subnets {
 			subnets[s] = true
@@ -145,6 +165,13 @@ func (c *changes) note(before, after []Network) {
 		for _, s := range n.Subnets {
 			c.gap = c.gap || !subnets[s]
 		}
+	}
+}
+
+// noteGoneContainers records the addresses that no container has any more.
+func (c *changes) noteGoneContainers(before, after []Network) {
+	containers := map[netip.Addr]bool{}
+	for _, n := range after {
 		for _, a := range n.Containers {
 			containers[a] = true
 		}
@@ -207,7 +234,7 @@ func (s *sweeper) sweep(c changes, networks []Network) error {
 	if err != nil {
 		return err
 	}
-	deleted, err := ctflow.Delete(newJudge(c, networks, local).stale)
+	deleted, err := ctflow.Delete(newFlowChecker(c, networks, local).stale)
 	if deleted > 0 {
 		s.log.Debug("deleted conntrack entries that disagree with the NAT rules", "entries", deleted)
 	}

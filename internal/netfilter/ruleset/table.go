@@ -119,7 +119,8 @@ func (t *Table) write(want *nft.Ruleset, include func(part) bool) (changed bool,
 	want.Supersedes = slices.DeleteFunc(slices.Clone(t.former), func(table string) bool { return !replaced(table) })
 	change, err := t.nft.Apply(want)
 	if errors.Is(err, unix.ENOENT) {
-		err = fmt.Errorf("the kernel lacks something that the rules need: load the modules nft_ct, nft_nat, nft_masq, nft_hash and nft_fib_inet: %w", err)
+		err = fmt.Errorf("the kernel lacks something that the rules need: "+
+			"load the modules nft_ct, nft_nat, nft_masq, nft_hash and nft_fib_inet: %w", err)
 	} else if err == nil {
 		t.former = slices.DeleteFunc(t.former, replaced)
 	}
