@@ -78,7 +78,10 @@ func Unsupported(err error) bool {
 // FamilyName returns the name of a family in the syntax of nft.
 func FamilyName(f nftables.TableFamily) string {
 	names := map[nftables.TableFamily]string{
-		nftables.TableFamilyIPv4: "ip", nftables.TableFamilyIPv6: "ip6", nftables.TableFamilyNetdev: "netdev", nftables.TableFamilyBridge: "bridge",
+		nftables.TableFamilyIPv4:   "ip",
+		nftables.TableFamilyIPv6:   "ip6",
+		nftables.TableFamilyNetdev: "netdev",
+		nftables.TableFamilyBridge: "bridge",
 	}
 	return cmp.Or(names[f], "inet")
 }

@@ -53,19 +53,17 @@ func (tx *transaction) at(phase int, step func()) {
 	}
 }
 
-// plan compares t.known with want. With replace, it recreates all chains and sets.
+// plan returns the transaction that turns t.known into want. It deletes each object that want neither lists nor keeps, and the whole
+// table if nothing remains. With replace, it recreates all chains and sets.
 func plan(t *Table, want *Ruleset, replace bool) *transaction {
 	policies, err := t.policies(want.Timeouts)
 	tx := &transaction{conn: t.conn, table: t.id, have: t.known, replace: replace, noTimeouts: t.noTimeouts, err: err}
 	tx.timeouts(want.Timeouts, policies, want.Keep)
-	chains, sets, counters := make(map[string]bool, len(want.Chains)), map[string]bool{}, make(map[string]bool, len(want.Counters))
+	chains := make(map[string]bool, len(want.Chains))
+	sets := map[string]bool{}
+	counters := make(map[string]bool, len(want.Counters))
 	for _, name := range want.Counters {
-		if _, ok := tx.have.counters[name]; !ok {
-			tx.at(addObjects, func() {
-				tx.conn.AddObj(&nftables.CounterObj{Table: tx.table, Name: name})
-				tx.have.counters[name] = Count{}
-			})
-		}
+		tx.addCounter(name)
 		counters[name] = true
 	}
 	for i := range want.Chains {
@@ -95,7 +93,10 @@ func plan(t *Table, want *Ruleset, replace bool) *transaction {
 	}
 	if empty && (tx.have.exists || len(want.Supersedes) > 0) { // every transaction begins by adding the table
 		tx.steps = [phases][]func(){}
-		tx.at(deleteObjects, func() { tx.conn.DelTable(tx.table); t.known = nil })
+		tx.at(deleteObjects, func() {
+			tx.conn.DelTable(tx.table)
+			t.known = nil
+		})
 	} else if tx.change == Written {
 		tx.have.exists = true
 	}
@@ -103,6 +104,17 @@ func plan(t *Table, want *Ruleset, replace bool) *transaction {
 		tx.at(deleteObjects, func() { tx.conn.DelTable(tx.conn.AddTable(&nftables.Table{Family: tx.table.Family, Name: name})) })
 	}
 	return tx
+}
+
+// addCounter creates a counter, unless it exists.
+func (tx *transaction) addCounter(name string) {
+	if _, exists := tx.have.counters[name]; exists {
+		return
+	}
+	tx.at(addObjects, func() {
+		tx.conn.AddObj(&nftables.CounterObj{Table: tx.table, Name: name})
+		tx.have.counters[name] = Count{}
+	})
 }
 
 func (tx *transaction) deleteCounter(name string) {
@@ -116,12 +128,18 @@ func (tx *transaction) deleteChain(name string) {
 	c := &nftables.Chain{Table: tx.table, Name: name}
 	// The chain is added first, because some kernels silently delete a chain with its device.
 	tx.at(deleteReferences, func() { tx.conn.FlushChain(tx.conn.AddChain(c)) })
-	tx.at(deleteObjects, func() { tx.conn.DelChain(c); delete(tx.have.chains, name) })
+	tx.at(deleteObjects, func() {
+		tx.conn.DelChain(c)
+		delete(tx.have.chains, name)
+	})
 }
 
 func (tx *transaction) deleteSet(name string) {
 	s := &nftables.Set{Table: tx.table, Name: name}
-	tx.at(deleteSets, func() { tx.conn.DelSet(s); delete(tx.have.sets, name) })
+	tx.at(deleteSets, func() {
+		tx.conn.DelSet(s)
+		delete(tx.have.sets, name)
+	})
 }
 
 func sameRule(a, b ruleState) bool { return a.digest == b.digest }
@@ -230,7 +248,8 @@ func (tx *transaction) set(s Set) {
 	s.Table = tx.table
 	old, exists := tx.have.sets[s.Name]
 	if exists && tx.replace {
-		tx.elements(deleteReferences, tx.conn.SetDeleteElements, s, old, nil) // older kernels release a map's chains only when its elements are deleted
+		// Older kernels release a map's chains only when its elements are deleted.
+		tx.elements(deleteReferences, tx.conn.SetDeleteElements, s, old, nil)
 		tx.deleteSet(s.Name)
 		old, exists = nil, false
 	}

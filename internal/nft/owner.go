@@ -36,7 +36,8 @@ func (t *Table) Own() error {
 		}
 	})
 	if err := cmp.Or(closed, err); err != nil {
-		return fmt.Errorf("creating the table %s %s with the flag owner, which needs Linux 5.12: %w", FamilyName(t.id.Family), t.id.Name, err)
+		return fmt.Errorf("creating the table %s %s with the flag owner, which needs Linux 5.12: %w",
+			FamilyName(t.id.Family), t.id.Name, err)
 	}
 	t.owned = true
 	return nil

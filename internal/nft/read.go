@@ -45,7 +45,12 @@ func (c *Conn) generation(t *nftables.Table) (n uint64, err error) {
 }
 
 func (c *Conn) read(t *nftables.Table) (s *state, err error) {
-	s = &state{chains: map[string]chainState{}, sets: map[string]map[string]string{}, counters: map[string]Count{}, timeouts: map[string]policy{}}
+	s = &state{
+		chains:   map[string]chainState{},
+		sets:     map[string]map[string]string{},
+		counters: map[string]Count{},
+		timeouts: map[string]policy{},
+	}
 	s.exists, err = c.exists(t)
 	if !s.exists {
 		return s, err
@@ -94,7 +99,8 @@ func (c *Conn) sets(t *nftables.Table) (map[string]map[string]string, error) {
 		if f&unix.NFT_SET_EVAL == 0 {
 			err = c.elements(t, name, func(key string, e Attrs) {
 				data := e.Get(unix.NFTA_SET_ELEM_DATA)
-				out[name][key] = string(data.Get(unix.NFTA_DATA_VALUE)) + data.Get(unix.NFTA_DATA_VERDICT).Get(unix.NFTA_VERDICT_CHAIN).Text()
+				chain := data.Get(unix.NFTA_DATA_VERDICT).Get(unix.NFTA_VERDICT_CHAIN).Text()
+				out[name][key] = string(data.Get(unix.NFTA_DATA_VALUE)) + chain
 			})
 		}
 	}

@@ -60,7 +60,8 @@ func (c *Conn) defaultTimeouts(protocol byte) (p policy, err error) {
 		{Type: timeoutL3Protocol, Data: U16(unix.NFPROTO_IPV4)}, {Type: timeoutL4Protocol, Data: []byte{protocol}},
 	})
 	if err == nil {
-		_, err = c.exchange(message(getDefaultTimeouts, 0, nftables.TableFamilyUnspecified, data), func(a Attrs) { p = policyOf(a.Get(timeoutData)) })
+		request := message(getDefaultTimeouts, 0, nftables.TableFamilyUnspecified, data)
+		_, err = c.exchange(request, func(a Attrs) { p = policyOf(a.Get(timeoutData)) })
 	}
 	return p, err
 }

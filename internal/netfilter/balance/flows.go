@@ -33,7 +33,9 @@ func (s *builder) setTimeouts(r *nft.Rules, halfClosed uint32, match []expr.Any)
 			expr.CtStateTCPESTABLISHED: halfClosed, expr.CtStateTCPCLOSEWAIT: halfClosed,
 			expr.CtStateTCPFINWAIT: closing, expr.CtStateTCPLASTACK: closing,
 		}},
-		{Name: s.prefix + "udp_flows", Protocol: unix.IPPROTO_UDP, AtLeast: map[uint16]uint32{expr.CtStateUDPUNREPLIED: udpIdle, expr.CtStateUDPREPLIED: udpIdle}},
+		{Name: s.prefix + "udp_flows", Protocol: unix.IPPROTO_UDP, AtLeast: map[uint16]uint32{
+			expr.CtStateUDPUNREPLIED: udpIdle, expr.CtStateUDPREPLIED: udpIdle,
+		}},
 	}
 	s.Timeouts = append(s.Timeouts, policies...)
 	for _, t := range policies {
@@ -49,7 +51,10 @@ func (s *builder) protectFlows() {
 	var output nft.Rules
 	for i, family := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
 		_, kind := nft.Family(family)
-		members := nft.Set{Elements: map[string]string{}, Set: nftables.Set{Name: s.prefix + []string{"ip4_members", "ip6_members"}[i], KeyType: kind}}
+		members := nft.Set{
+			Elements: map[string]string{},
+			Set:      nftables.Set{Name: s.prefix + []string{"ip4_members", "ip6_members"}[i], KeyType: kind},
+		}
 		for _, p := range s.Pools {
 			for _, a := range p.Members {
 				if a.Is4() == family.Is4() {
@@ -60,7 +65,8 @@ func (s *builder) protectFlows() {
 		if len(members.Elements) > 0 {
 			s.Sets = append(s.Sets, members)
 			output.Add("", nft.ConntrackBits(expr.CtKeySTATE, expr.CtStateBitNEW|expr.CtStateBitINVALID), nft.OfFamily(family),
-				[]expr.Any{nft.Destination(family).Load(), &expr.Lookup{SourceRegister: 1, SetName: members.Name}}, nft.Jump(s.prefix+"to_replica"))
+				[]expr.Any{nft.Destination(family).Load(), &expr.Lookup{SourceRegister: 1, SetName: members.Name}},
+				nft.Jump(s.prefix+"to_replica"))
 		}
 	}
 	if len(output) == 0 {

@@ -67,13 +67,15 @@ func (s *builder) mesh() {
 	postrouting.Add("replies have to pass this host", toTask, []expr.Any{&expr.Masq{FullyRandom: true}})
 	s.chain(nft.BaseChain("prerouting", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, beforeDocker), outside)
 	s.chain(nft.BaseChain("output", nftables.ChainTypeNAT, nftables.ChainHookOutput, beforeDocker), local)
-	s.chain(nft.BaseChain("postrouting", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource), postrouting)
+	base := nft.BaseChain("postrouting", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource)
+	s.chain(base, postrouting)
 	if len(unmasked) == 0 {
 		return
 	}
 	var sources, entry nft.Rules
 	for _, device := range []string{"docker*", "ovh-*"} {
-		sources.Add("the task may have this container's address itself", nft.Device(expr.MetaKeyIIFNAME, device), nft.Verdict(expr.VerdictAccept))
+		sources.Add("the task may have this container's address itself",
+			nft.Device(expr.MetaKeyIIFNAME, device), nft.Verdict(expr.VerdictAccept))
 	}
 	for _, p := range append(s.subnets(), loopback, linkLocal) {
 		sources.Add("other hosts refuse this source", from(p), nft.Verdict(expr.VerdictAccept))

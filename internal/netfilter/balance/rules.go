@@ -47,7 +47,8 @@ type Pool struct {
 // Services are the services of one network.
 type Services struct {
 	Pools map[Target]Pool
-	// Device and Subnet are those of the host's gateway interface on the ingress network, whose targets are ports. Other networks have neither.
+	// Device and Subnet are those of the host's gateway interface on the ingress network, whose targets are ports.
+	// Other networks have neither.
 	Device string
 	Subnet netip.Prefix
 	// Subnet6 is valid while the host publishes ports over IPv6.
@@ -114,7 +115,12 @@ func (s *builder) balance(entry *nft.Rules, by selector) {
 		}
 		for i, a := range p.Backends {
 			if i == len(replicas) {
-				set := nftables.Set{Name: fmt.Sprintf("%s_replica_%d", s.prefix+by.name, i+1), IsMap: true, KeyType: by.kind, DataType: address}
+				set := nftables.Set{
+					Name:     fmt.Sprintf("%s_replica_%d", s.prefix+by.name, i+1),
+					IsMap:    true,
+					KeyType:  by.kind,
+					DataType: address,
+				}
 				replicas = append(replicas, nft.Set{Set: set, Elements: map[string]string{}})
 			}
 			replicas[i].Elements[key] = string(a.AsSlice())
@@ -161,8 +167,10 @@ func oneFlowIn(n uint32, family netip.Addr) []expr.Any {
 
 // reject refuses packets, so that the client fails at once.
 func reject(r *nft.Rules, why string, match ...[]expr.Any) {
-	r.Add(why, slices.Concat(match...), nft.Protocol(unix.IPPROTO_TCP), []expr.Any{&expr.Counter{}, &expr.Reject{Type: unix.NFT_REJECT_TCP_RST}})
-	r.Add(why, slices.Concat(match...), []expr.Any{&expr.Counter{}, &expr.Reject{Type: unix.NFT_REJECT_ICMPX_UNREACH, Code: unix.NFT_REJECT_ICMPX_PORT_UNREACH}})
+	reset := &expr.Reject{Type: unix.NFT_REJECT_TCP_RST}
+	r.Add(why, slices.Concat(match...), nft.Protocol(unix.IPPROTO_TCP), []expr.Any{&expr.Counter{}, reset})
+	unreachable := &expr.Reject{Type: unix.NFT_REJECT_ICMPX_UNREACH, Code: unix.NFT_REJECT_ICMPX_PORT_UNREACH}
+	r.Add(why, slices.Concat(match...), []expr.Any{&expr.Counter{}, unreachable})
 }
 
 // client adds the rules for the clients on a network.
@@ -170,12 +178,20 @@ func (s *builder) client() {
 	var output nft.Rules
 	for i, family := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
 		_, kind := nft.Family(family)
-		s.balance(&output, selector{[]string{"ip4", "ip6"}[i], family, nft.OfFamily(family), nft.Destination(family), kind, func(t Target) []byte {
+		key := func(t Target) []byte {
 			if t.Address.Is4() != family.Is4() {
 				return nil
 			}
 			return t.Address.AsSlice()
-		}, nil})
+		}
+		s.balance(&output, selector{
+			name:   []string{"ip4", "ip6"}[i],
+			family: family,
+			match:  nft.OfFamily(family),
+			field:  nft.Destination(family),
+			kind:   kind,
+			key:    key,
+		})
 	}
 	s.chain(nft.BaseChain("output", nftables.ChainTypeNAT, nftables.ChainHookOutput, beforeDocker), output)
 	s.protectFlows()

@@ -16,7 +16,12 @@ func (s *Services) Strands(old *Services) bool {
 		return old == nil && len(s.Pools) > 0
 	}
 	for t, was := range old.Pools {
-		if now, ok := s.Pools[t]; !ok || now.ClientAddress != was.ClientAddress || !includes(now.Backends, was.Backends) || !includes(now.Members, was.Members) {
+		now, ok := s.Pools[t]
+		if !ok || now.ClientAddress != was.ClientAddress {
+			return true
+		}
+		lostReplica := !includes(now.Backends, was.Backends) || !includes(now.Members, was.Members)
+		if lostReplica {
 			return true
 		}
 	}
@@ -47,7 +52,8 @@ func (s *Services) Stale(old *Services, isLocal func(netip.Addr) bool) func(ctfl
 		switch was, known := old.Pools[t]; {
 		case !is && !known:
 			return false
-		case ingress.IsValid() && !ingress.Contains(to) && !ingress6.Contains(to): // it began before the port was published, or is for another host
+		case ingress.IsValid() && !ingress.Contains(to) && !ingress6.Contains(to):
+			// The flow began before the port was published, or is for another host.
 			return is && t.Protocol == unix.IPPROTO_UDP && isLocal(f.Original.Dst.Addr())
 		case is && known && p.ClientAddress != was.ClientAddress && p.ClientAddress != (f.Reply.Dst.Addr() == f.Original.Src.Addr()):
 			return true // it has the SNAT of the former setting

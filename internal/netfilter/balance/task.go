@@ -93,7 +93,8 @@ func (t *Task) Rules() *nft.Ruleset {
 			match := slices.Concat(nft.OfFamily(a), nft.Protocol(p.Protocol), nft.DestinationPort().Is(nft.U16(p.Published)...))
 			filter.Add("", match, accept)
 			if source >= 0 && p.Protocol == unix.IPPROTO_UDP {
-				translate.Add("", ingress, match, nft.Not(nft.Source(a).Within(own)), nft.LoadPort(p.Target), nft.DNAT(t.DefaultSources[source]))
+				translate.Add("", ingress, match, nft.Not(nft.Source(a).Within(own)),
+					nft.LoadPort(p.Target), nft.DNAT(t.DefaultSources[source]))
 			}
 			translate.Add("", ingress, match, nft.LoadPort(t.TargetOf(p, a)), nft.DNAT(a))
 		}
@@ -109,7 +110,10 @@ func (t *Task) Rules() *nft.Ruleset {
 // A client may use one source port for two nodes, and both may choose this task. So each host has a conntrack zone.
 func (t *Task) markReplies(s *builder, filter *nft.Rules) {
 	byHost := func(name string, kind nftables.SetDatatype, value func(Host) []byte) []expr.Any {
-		set := nft.Set{Set: nftables.Set{Name: name, IsMap: true, KeyType: nftables.TypeEtherAddr, DataType: kind}, Elements: map[string]string{}}
+		set := nft.Set{
+			Set:      nftables.Set{Name: name, IsMap: true, KeyType: nftables.TypeEtherAddr, DataType: kind},
+			Elements: map[string]string{},
+		}
 		for _, h := range t.Hosts {
 			set.Elements[string(h.MAC[:])] = string(value(h))
 		}
@@ -124,7 +128,8 @@ func (t *Task) markReplies(s *builder, filter *nft.Rules) {
 
 	var zones, replies nft.Rules
 	zones.Add("", nft.Device(expr.MetaKeyIIFNAME, t.Device), zone, nft.SetOriginalZone())
-	replies.Add("back to the host that the client connected to", nft.IsReply(), nft.Not(nft.Equal(&expr.Ct{Key: expr.CtKeyMARK, Register: 1}, make([]byte, 4))),
+	replies.Add("back to the host that the client connected to", nft.IsReply(),
+		nft.Not(nft.Equal(&expr.Ct{Key: expr.CtKeyMARK, Register: 1}, make([]byte, 4))),
 		[]expr.Any{&expr.Ct{Key: expr.CtKeyMARK, Register: 1}, &expr.Meta{Key: expr.MetaKeyMARK, SourceRegister: true, Register: 1}})
 	s.chain(nft.BaseChain("zones", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, nftables.ChainPriorityRaw), zones)
 	s.chain(nft.BaseChain("replies", nftables.ChainTypeRoute, nftables.ChainHookOutput, nftables.ChainPriorityMangle), replies)

@@ -58,7 +58,10 @@ func marked(marks uint32) []expr.Any {
 }
 
 func setMark(mark uint32) []expr.Any {
-	return []expr.Any{&expr.Immediate{Register: 1, Data: native(mark)}, &expr.Meta{Key: expr.MetaKeyMARK, Register: 1, SourceRegister: true}}
+	return []expr.Any{
+		&expr.Immediate{Register: 1, Data: native(mark)},
+		&expr.Meta{Key: expr.MetaKeyMARK, Register: 1, SourceRegister: true},
+	}
 }
 
 func goTo(chain string) []expr.Any {
@@ -123,7 +126,8 @@ func Bridged(filter *policy.Filter, br Bridge) *nft.Ruleset {
 
 // allowLink accepts the IP packets that a link needs to work. Hosts route none of them.
 func allowLink(r *nft.Rules) {
-	r.Add("", etherType(unix.ETH_P_IP), nft.Destination(ipv4.Addr).Within(netip.MustParsePrefix("224.0.0.0/4")), nft.Protocol(unix.IPPROTO_IGMP), accept)
+	multicast4 := netip.MustParsePrefix("224.0.0.0/4")
+	r.Add("", etherType(unix.ETH_P_IP), nft.Destination(ipv4.Addr).Within(multicast4), nft.Protocol(unix.IPPROTO_IGMP), accept)
 	const mldQuery, neighborAdvertisement, mldv2Report = 130, 136, 143
 	icmp := nft.Protocol(unix.IPPROTO_ICMPV6)
 	r.Add("MLD and neighbour discovery", icmp, between(icmpType, []byte{mldQuery}, []byte{neighborAdvertisement}), accept)
@@ -149,8 +153,10 @@ func (b *builder) track(br Bridge, port func(*policy.Isolated) []string, pairs n
 		return nft.Masked(nft.Field{Base: expr.PayloadBaseLLHeader, Size: 1}.Load(), []byte{1}, []byte{value})
 	}
 	b.trackGroupFragments(br.Subnets)
-	b.chain(nft.BaseChain(Prefix+"track", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, new(bridgeRaw)), br.Subnets, func(r *nft.Rules) {
-		r.Add("neither end has a policy", groupBit(0), ifname(expr.MetaKeyIIFNAME), notIn(from.Name), []expr.Any{destination.Load()}, notIn(to.Name), notrack, accept)
+	track := nft.BaseChain(Prefix+"track", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, new(bridgeRaw))
+	b.chain(track, br.Subnets, func(r *nft.Rules) {
+		r.Add("neither end has a policy",
+			groupBit(0), ifname(expr.MetaKeyIIFNAME), notIn(from.Name), []expr.Any{destination.Load()}, notIn(to.Name), notrack, accept)
 		r.Add("", groupBit(1), ifname(expr.MetaKeyIIFNAME), notIn(from.Name), goTo(groupChain))
 		*r = append(*r, pairs...)
 	})

@@ -49,9 +49,12 @@ func (k record) addRules(r *nft.Rules, f family, is []expr.Any) {
 		if portless {
 			port.Offset = 0
 		}
-		r.Add("", is, []expr.Any{protocol(), nft.Among(nftables.TypeInetProto, portless, []byte{unix.IPPROTO_TCP}, []byte{unix.IPPROTO_UDP}, []byte{unix.IPPROTO_SCTP})},
+		among := nft.Among(nftables.TypeInetProto, portless, []byte{unix.IPPROTO_TCP}, []byte{unix.IPPROTO_UDP}, []byte{unix.IPPROTO_SCTP})
+		r.Add("", is, []expr.Any{protocol(), among},
 			concat(nft.Source(f.Addr).Load(), nft.Destination(f.Addr).Load(), protocol(), port.Load()),
-			[]expr.Any{&expr.Dynset{SrcRegKey: 1, SetName: f.name(k.String()), Operation: unix.NFT_DYNSET_OP_UPDATE, Exprs: []expr.Any{&expr.Counter{}}}})
+			[]expr.Any{&expr.Dynset{
+				SrcRegKey: 1, SetName: f.name(k.String()), Operation: unix.NFT_DYNSET_OP_UPDATE, Exprs: []expr.Any{&expr.Counter{}},
+			}})
 	}
 }
 

@@ -67,12 +67,14 @@ func (b *builder) pairs(subnets []netip.Prefix) (out pairRules) {
 			if !toServer { // the server's SYN would be a connection in the other direction
 				segments = nft.Not(tcpFlags(syn))
 			}
-			out.mark.Add("", b.is(f), whole(f), segments, segmentKey(f, toServer), in(set.Name), pairOp(f, unix.NFT_DYNSET_OP_UPDATE), setMark(mark), goTo(pairChain))
+			out.mark.Add("", b.is(f), whole(f), segments, segmentKey(f, toServer), in(set.Name),
+				pairOp(f, unix.NFT_DYNSET_OP_UPDATE), setMark(mark), goTo(pairChain))
 			out.segments.Add("a pair's segment that was in fragments", b.is(f), tcp, segmentKey(f, toServer), in(set.Name), accept)
 			out.errors.Add("an error for a pair", b.is(f), quoted(f, toServer), in(set.Name), accept)
 		}
 		for _, subnet := range own {
-			learn.Add("", b.is(f), nft.Source(f.Addr).Within(subnet), nft.Destination(f.Addr).Within(subnet), segmentKey(f, false), pairOp(f, unix.NFT_DYNSET_OP_ADD))
+			learn.Add("", b.is(f), nft.Source(f.Addr).Within(subnet), nft.Destination(f.Addr).Within(subnet),
+				segmentKey(f, false), pairOp(f, unix.NFT_DYNSET_OP_ADD))
 		}
 	}
 	b.chain(nftables.Chain{Name: newPairChain}, subnets, func(r *nft.Rules) { *r = learn })

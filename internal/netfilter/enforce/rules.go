@@ -147,7 +147,11 @@ func between(f nft.Field, first, last []byte) []expr.Any {
 	if slices.Equal(first, last) {
 		return f.Is(first...)
 	}
-	return []expr.Any{f.Load(), &expr.Cmp{Op: expr.CmpOpGte, Register: 1, Data: first}, &expr.Cmp{Op: expr.CmpOpLte, Register: 1, Data: last}}
+	return []expr.Any{
+		f.Load(),
+		&expr.Cmp{Op: expr.CmpOpGte, Register: 1, Data: first},
+		&expr.Cmp{Op: expr.CmpOpLte, Register: 1, Data: last},
+	}
 }
 
 // ports returns the statement that accepts these ports.
@@ -166,7 +170,8 @@ func (b *builder) ports(all []policy.Port) []expr.Any {
 				r.Add("", nft.Protocol(unix.IPPROTO_ICMPV6), accept)
 			case p.Name != "":
 				for _, f := range b.families {
-					r.Add("", b.is(f), protocol, concat(nft.Destination(f.Addr).Load(), nft.DestinationPort().Load()), in(f.name("named_"+p.Name)), accept)
+					addressAndPort := concat(nft.Destination(f.Addr).Load(), nft.DestinationPort().Load())
+					r.Add("", b.is(f), protocol, addressAndPort, in(f.name("named_"+p.Name)), accept)
 				}
 			case p.First == 0:
 				r.Add("", protocol, accept)
@@ -199,7 +204,10 @@ func concatSet(name string, kinds ...nftables.SetDatatype) nftables.Set {
 func (b *builder) sets(f family) {
 	for _, key := range slices.Sorted(maps.Keys(b.filter.Sets)) {
 		all := b.filter.Sets[key]
-		set := nft.Set{Set: nftables.Set{Name: f.name("peers_" + key), KeyType: f.kind()}, Elements: make(map[string]string, len(all)/len(b.families))}
+		set := nft.Set{
+			Set:      nftables.Set{Name: f.name("peers_" + key), KeyType: f.kind()},
+			Elements: make(map[string]string, len(all)/len(b.families)),
+		}
 		for _, a := range all {
 			if f.has(a) {
 				set.Elements[string(a.AsSlice())] = ""
@@ -228,7 +236,8 @@ func (b *builder) refuse(kind record) string {
 	isNew := b.chain(nftables.Chain{Name: name}, nil, func(r *nft.Rules) {
 		for _, f := range b.families {
 			if !b.bridged {
-				r.Add("a pod may reach itself through a Service", b.is(f), concat(nft.Source(f.Addr).Load(), nft.Destination(f.Addr).Load()), in(f.name("self")), accept)
+				bothEnds := concat(nft.Source(f.Addr).Load(), nft.Destination(f.Addr).Load())
+				r.Add("a pod may reach itself through a Service", b.is(f), bothEnds, in(f.name("self")), accept)
 			}
 		}
 		for _, f := range []family{ipv4, ipv6} {
