@@ -199,7 +199,8 @@ func (c *compiler) named(p Port, d Direction) string {
 // subtract returns the addresses of a block that are in none of the exceptions, in ascending order.
 func subtract(block netip.Prefix, except []netip.Prefix) (out []Range) {
 	rest := RangeOf(block)
-	for _, p := range slices.SortedFunc(slices.Values(except), func(a, b netip.Prefix) int { return a.Masked().Addr().Compare(b.Masked().Addr()) }) {
+	byAddress := func(a, b netip.Prefix) int { return a.Masked().Addr().Compare(b.Masked().Addr()) }
+	for _, p := range slices.SortedFunc(slices.Values(except), byAddress) {
 		hole := RangeOf(p)
 		if !p.Overlaps(block) || hole.Last.Less(rest.First) {
 			continue

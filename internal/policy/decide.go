@@ -68,8 +68,9 @@ func (w *World) Decide(s *Subject, d Direction, p Packet) (v Verdict) {
 	}
 	for _, policy := range v.Isolating {
 		for _, r := range policy.Rules[d] {
-			if (len(r.Peers) == 0 || slices.ContainsFunc(r.Peers, func(x Peer) bool { return w.isPeer(&x, policy.Group, p.Peer(d), peer) })) &&
-				(len(r.Ports) == 0 || slices.ContainsFunc(r.Ports, func(x Port) bool { return x.matches(p, destination) })) {
+			matchesPeer := func(x Peer) bool { return w.isPeer(&x, policy.Group, p.Peer(d), peer) }
+			matchesPort := func(x Port) bool { return x.matches(p, destination) }
+			if emptyOrContains(r.Peers, matchesPeer) && emptyOrContains(r.Ports, matchesPort) {
 				v.Allowing = policy
 				return v
 			}
@@ -77,6 +78,11 @@ func (w *World) Decide(s *Subject, d Direction, p Packet) (v Verdict) {
 	}
 	v.Denied, v.Audited = enforced, !enforced && len(audited) > 0
 	return v
+}
+
+// emptyOrContains reports whether the peers or the ports of a rule match. An empty list matches everything.
+func emptyOrContains[T any](list []T, matches func(T) bool) bool {
+	return len(list) == 0 || slices.ContainsFunc(list, matches)
 }
 
 func (w *World) isPeer(p *Peer, group string, a netip.Addr, s *Subject) bool {
@@ -98,7 +104,9 @@ func (x Port) matches(p Packet, destination *Subject) bool {
 	case x.Protocol != p.Protocol:
 		return false
 	case x.Name != "":
-		return destination != nil && slices.Contains(destination.Ports, NamedPort{x.Name, p.Protocol, p.Port}) && slices.Contains(destination.Addresses, p.Dst)
+		return destination != nil &&
+			slices.Contains(destination.Ports, NamedPort{x.Name, p.Protocol, p.Port}) &&
+			slices.Contains(destination.Addresses, p.Dst)
 	}
 	return x.First == 0 || x.First <= p.Port && p.Port <= x.Last
 }

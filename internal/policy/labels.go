@@ -9,5 +9,6 @@ const labelBytes = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ01234567
 
 // IsLabel reports whether the policy of a bridged network can name a label. Its syntax has no quotes.
 func IsLabel(key, value string) bool {
-	return key != "" && !strings.ContainsAny(key[:1], "./@+-") && max(len(key), len(value)) <= MaxLabel && strings.Trim(key+value, labelBytes) == ""
+	validStart := key != "" && !strings.ContainsAny(key[:1], "./@+-")
+	return validStart && max(len(key), len(value)) <= MaxLabel && strings.Trim(key+value, labelBytes) == ""
 }

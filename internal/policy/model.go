@@ -121,7 +121,15 @@ func (s *Selector) matchesLabels(labels Labels) bool {
 }
 
 func (s *Selector) matches(x *Subject) bool {
-	return s.Hosts == x.Host && (s.ID == "" || s.ID == x.ID) && (s.Name == "" || slices.Contains(x.Names, s.Name)) && s.matchesLabels(x.Labels)
+	switch {
+	case s.Hosts != x.Host:
+		return false
+	case s.ID != "" && s.ID != x.ID:
+		return false
+	case s.Name != "" && !slices.Contains(x.Names, s.Name):
+		return false
+	}
+	return s.matchesLabels(x.Labels)
 }
 
 // Selects reports whether the policy applies to a subject.

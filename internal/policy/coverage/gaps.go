@@ -214,33 +214,39 @@ func (s *Snapshot) waysAround(c *Container) (gaps []Gap) {
 		protections = []protection{{policy: labelTitle, isolates: [2]bool{policy.Ingress: true}}}
 	}
 	for _, p := range protections {
-		add := func(kind Kind, detail string) {
-			gaps = append(gaps, Gap{Kind: kind, Network: p.network, Policy: p.policy, Detail: detail})
-		}
-		for _, network := range c.Foreign {
-			add(OtherNetwork, network)
-		}
-		for _, network := range open {
-			add(OpenNetwork, network)
-		}
-		if c.Unknown != "" {
-			add(Unknown, c.Unknown)
-		}
-		if p.isolates[policy.Egress] && c.Gateway != NoGateway {
-			add(GatewayEgress, "")
-		}
-		if !p.isolates[policy.Ingress] {
-			continue
-		}
-		switch c.Gateway {
-		case IsolatedGateway:
-			add(GatewayHost, "")
-		case SharedGateway:
-			add(GatewayOpen, "")
-		}
-		if len(c.Ports) > 0 {
-			add(PublishedPort, strings.Join(c.Ports, ", "))
-		}
+		gaps = append(gaps, p.gaps(c, open)...)
+	}
+	return gaps
+}
+
+// gaps lists the paths to and from a container that bypass one protection. open names its networks that have no policy for it.
+func (p protection) gaps(c *Container, open []string) (gaps []Gap) {
+	add := func(kind Kind, detail string) {
+		gaps = append(gaps, Gap{Kind: kind, Network: p.network, Policy: p.policy, Detail: detail})
+	}
+	for _, network := range c.Foreign {
+		add(OtherNetwork, network)
+	}
+	for _, network := range open {
+		add(OpenNetwork, network)
+	}
+	if c.Unknown != "" {
+		add(Unknown, c.Unknown)
+	}
+	if p.isolates[policy.Egress] && c.Gateway != NoGateway {
+		add(GatewayEgress, "")
+	}
+	if !p.isolates[policy.Ingress] {
+		return gaps
+	}
+	switch c.Gateway {
+	case IsolatedGateway:
+		add(GatewayHost, "")
+	case SharedGateway:
+		add(GatewayOpen, "")
+	}
+	if len(c.Ports) > 0 {
+		add(PublishedPort, strings.Join(c.Ports, ", "))
 	}
 	return gaps
 }
@@ -337,5 +343,10 @@ func compare(a, b Gap) int {
 	case b.Kind.Intended() && !a.Kind.Intended():
 		return -1
 	}
-	return cmp.Or(cmp.Compare(a.Network, b.Network), cmp.Compare(a.Policy, b.Policy), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Detail, b.Detail))
+	return cmp.Or(
+		cmp.Compare(a.Network, b.Network),
+		cmp.Compare(a.Policy, b.Policy),
+		cmp.Compare(a.Kind, b.Kind),
+		cmp.Compare(a.Detail, b.Detail),
+	)
 }

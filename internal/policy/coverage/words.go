@@ -25,7 +25,8 @@ func (g *Gap) Problem() string {
 	case PublishedPort:
 		return fmt.Sprintf("%s does not cover the published ports of %s: %s", policy, who, g.Detail)
 	case ImageLabel:
-		return fmt.Sprintf("%s does not select %s, because a label of %q comes from the image, whose labels do not count", policy, who, g.Detail)
+		return fmt.Sprintf("%s does not select %s, because a label of %q comes from the image, whose labels do not count",
+			policy, who, g.Detail)
 	case LabelsLost:
 		return fmt.Sprintf("%s selects %q, and this host has lost the labels of %s", policy, g.Detail, who)
 	case SelectsNothing:
@@ -57,7 +58,8 @@ func (g *Gap) Fix() string {
 	case GatewayEgress, GatewayHost:
 		return "to remove that interface, make all of the container's networks internal"
 	case GatewayOpen:
-		return "create docker_gwbridge again with -o com.docker.network.bridge.enable_icc=false, or make all of the container's networks internal"
+		return "create docker_gwbridge again with -o com.docker.network.bridge.enable_icc=false, " +
+			"or make all of the container's networks internal"
 	case PublishedPort:
 		return "if they must not be open to everybody, stop publishing them"
 	case ImageLabel:

@@ -31,7 +31,8 @@ func doubtfulPeer(peers []policy.Peer) (int, error) {
 		peer := &peers[i]
 		for _, earlier := range withExceptions {
 			if readsAsException(earlier, peer) {
-				return i, fmt.Errorf("%v is allowed, because the comma before it ends the exceptions: to keep it out, write `%s %v`; to allow it, remove it",
+				return i, fmt.Errorf("%v is allowed, because the comma before it ends the exceptions: "+
+					"to keep it out, write `%s %v`; to allow it, remove it",
 					peer.Block, earlier.Text(Containers), peer.Block)
 			}
 		}
@@ -73,7 +74,8 @@ func contradiction(s *policy.Selector) error {
 	for _, r := range s.Labels {
 		other, seen := values[r.Key]
 		if seen && other != r.Values[0] {
-			return fmt.Errorf("no container has both %s=%s and %v: a space means \"and\"; write one policy or one peer for each value", r.Key, other, r)
+			return fmt.Errorf("no container has both %s=%s and %v: a space means \"and\"; write one policy or one peer for each value",
+				r.Key, other, r)
 		}
 		values[r.Key] = r.Values[0]
 	}

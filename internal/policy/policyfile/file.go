@@ -64,7 +64,8 @@ func Parse(data []byte) (*File, error) {
 		at := fmt.Sprintf("policies[%d]", i)
 		switch {
 		case !isName(d.Name, maxName, ""):
-			return fail(at+".name", fmt.Errorf("%.80q is not a name: use 1 to 63 lower-case letters, digits, hyphens and underscores", d.Name))
+			err := fmt.Errorf("%.80q is not a name: use 1 to 63 lower-case letters, digits, hyphens and underscores", d.Name)
+			return fail(at+".name", err)
 		case seen[d.Name]:
 			return fail(at+".name", fmt.Errorf("the file has a policy %s already: choose another name", d.Name))
 		}

@@ -20,7 +20,9 @@ const (
 // isName reports whether text is a name in lower case with at most limit bytes. more has the bytes that it may have beside letters,
 // digits, underscores and inner hyphens.
 func isName(text string, limit int, more string) bool {
-	return text != "" && len(text) <= limit && strings.Trim(text, "-"+more) == text && strings.Trim(text, "abcdefghijklmnopqrstuvwxyz0123456789_-"+more) == ""
+	validEnds := strings.Trim(text, "-"+more) == text
+	validBytes := strings.Trim(text, "abcdefghijklmnopqrstuvwxyz0123456789_-"+more) == ""
+	return text != "" && len(text) <= limit && validEnds && validBytes
 }
 
 // isNumeric reports whether a word is a mistyped IPv4 address, or a port in the place of a peer.
@@ -40,11 +42,13 @@ func ParseSelector(text string) (s policy.Selector, err error) {
 		case strings.Contains(word, "="):
 			key, value, _ := strings.Cut(word, "=")
 			if !policy.IsLabel(key, value) {
-				return s, fmt.Errorf("%.80q is not a label: write KEY=VALUE, each with at most %d letters, digits and _ . / @ + -", word, policy.MaxLabel)
+				return s, fmt.Errorf("%.80q is not a label: write KEY=VALUE, each with at most %d letters, digits and _ . / @ + -",
+					word, policy.MaxLabel)
 			}
 			s.Labels = append(s.Labels, policy.Requirement{Key: key, Values: []string{value}})
 		case name == Containers, name == hosts, name == anywhere, !isName(name, 253, "."), isNumeric(name):
-			return s, fmt.Errorf("%.80q does not select containers: give a name such as api, a label such as tier=db, or only the word %s", word, Containers)
+			return s, fmt.Errorf("%.80q does not select containers: give a name such as api, a label such as tier=db, or only the word %s",
+				word, Containers)
 		case s.Name != "":
 			return s, fmt.Errorf("%.80q has two names: give one, and separate peers by commas", text)
 		default:
@@ -61,7 +65,10 @@ func parsePeers(text string) ([]policy.Peer, error) {
 	case len(words) == 1 && words[0] == hosts:
 		return []policy.Peer{{Subjects: policy.Selector{Hosts: true}}}, nil
 	case len(words) == 1 && words[0] == anywhere:
-		return []policy.Peer{{Block: netip.PrefixFrom(netip.IPv4Unspecified(), 0)}, {Block: netip.PrefixFrom(netip.IPv6Unspecified(), 0)}}, nil
+		return []policy.Peer{
+			{Block: netip.PrefixFrom(netip.IPv4Unspecified(), 0)},
+			{Block: netip.PrefixFrom(netip.IPv6Unspecified(), 0)},
+		}, nil
 	case len(words) == 0 || strings.Contains(words[0], "=") || !strings.ContainsAny(words[0], "/:") && !isNumeric(words[0]):
 		s, err := ParseSelector(text)
 		return []policy.Peer{{Subjects: s}}, err
@@ -119,7 +126,8 @@ func parsePort(text string) (policy.Port, error) {
 	}
 	first, badFirst := strconv.ParseUint(low, 10, 16)
 	last, badLast := strconv.ParseUint(high, 10, 16)
-	if badFirst != nil || badLast != nil || first == 0 || last < first || !protocols[name].HasPorts() {
+	validRange := badFirst == nil && badLast == nil && 0 < first && first <= last
+	if !validRange || !protocols[name].HasPorts() {
 		return policy.Port{}, fmt.Errorf("%.80q is not a port from 1 to 65535: write it as in 5432, 53/udp, 8000-8010/sctp or icmp", text)
 	}
 	return policy.Port{Protocol: protocols[name], First: uint16(first), Last: uint16(last)}, nil

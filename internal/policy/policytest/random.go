@@ -36,7 +36,11 @@ func Labels(r *rand.Rand) policy.Labels {
 func NamedPorts(r *rand.Rand) (ports []policy.NamedPort) {
 	for _, name := range names {
 		if r.IntN(4) > 0 {
-			ports = append(ports, policy.NamedPort{Name: name, Protocol: one(r, []policy.Protocol{policy.TCP, policy.UDP}), Number: one(r, Ports())})
+			ports = append(ports, policy.NamedPort{
+				Name:     name,
+				Protocol: one(r, []policy.Protocol{policy.TCP, policy.UDP}),
+				Number:   one(r, Ports()),
+			})
 		}
 	}
 	return ports
@@ -59,7 +63,11 @@ func Policies(r *rand.Rand, subjects []policy.Subject, n int) (all []policy.Poli
 
 func selector(r *rand.Rand) (s policy.Selector) {
 	for range one(r, []int{0, 1, 1, 2}) {
-		s.Labels = append(s.Labels, policy.Requirement{Key: one(r, keys), Values: one(r, [][]string{nil, values, values[:1], values[1:]}), Not: r.IntN(4) == 0})
+		s.Labels = append(s.Labels, policy.Requirement{
+			Key:    one(r, keys),
+			Values: one(r, [][]string{nil, values, values[:1], values[1:]}),
+			Not:    r.IntN(4) == 0,
+		})
 	}
 	return s
 }
@@ -115,14 +123,26 @@ func Large(policies, subjects, local int) *policy.World {
 		id := fmt.Sprint("s", i)
 		w.Groups[group(i%policies)] = policy.Labels{"name": group(i % policies)}
 		w.Subjects = append(w.Subjects, policy.Subject{
-			ID: id, Name: id, Group: group(i % policies), Local: i < local, Addresses: []netip.Addr{netip.AddrFrom4([4]byte{10, 244, byte(i / 250), byte(2 + i%250)})},
-			Labels: policy.Labels{"app": fmt.Sprint("app-", i%policies), "hash": id},
+			ID: id, Name: id, Group: group(i % policies), Local: i < local,
+			Addresses: []netip.Addr{netip.AddrFrom4([4]byte{10, 244, byte(i / 250), byte(2 + i%250)})},
+			Labels:    policy.Labels{"app": fmt.Sprint("app-", i%policies), "hash": id},
 		})
 	}
 	for i := range policies {
-		peers := []policy.Peer{{Subjects: app(i + 100)}, {Subjects: app(i + 1), Groups: new(policy.Selector)}, {Groups: new(is("name", group(i+7)))}}
-		rules := []policy.Rule{{Peers: peers, Ports: []policy.Port{{Protocol: policy.TCP, First: 80, Last: 80}, {Protocol: policy.TCP, First: 443, Last: 443}}}}
-		w.Policies = append(w.Policies, policy.Policy{Group: group(i), Name: fmt.Sprint("p", i), Selector: app(i), Isolates: [2]bool{true, true}, Rules: [2][]policy.Rule{rules, rules}})
+		peers := []policy.Peer{
+			{Subjects: app(i + 100)},
+			{Subjects: app(i + 1), Groups: new(policy.Selector)},
+			{Groups: new(is("name", group(i+7)))},
+		}
+		ports := []policy.Port{{Protocol: policy.TCP, First: 80, Last: 80}, {Protocol: policy.TCP, First: 443, Last: 443}}
+		rules := []policy.Rule{{Peers: peers, Ports: ports}}
+		w.Policies = append(w.Policies, policy.Policy{
+			Group:    group(i),
+			Name:     fmt.Sprint("p", i),
+			Selector: app(i),
+			Isolates: [2]bool{true, true},
+			Rules:    [2][]policy.Rule{rules, rules},
+		})
 	}
 	return w
 }
