@@ -46,7 +46,8 @@ func IsOwn(table, chain string) bool {
 func At(r firewall.Rule) Blocker {
 	t := r.Base.Table
 	return Blocker{
-		Iptables: r.Base.Iptables(), Family: nft.FamilyName(t.Family), Table: t.Name, Hook: r.Base.Hook, Chain: r.Chain, Number: r.Number, Chains: t.Chains(),
+		Iptables: r.Base.Iptables(), Family: nft.FamilyName(t.Family), Table: t.Name,
+		Hook: r.Base.Hook, Chain: r.Chain, Number: r.Number, Chains: t.Chains(),
 		Zone: func(device string, src netip.Addr) (string, bool) { return zoneOf(r.Base, device, src) },
 	}
 }

@@ -39,7 +39,11 @@ type Extra struct {
 
 // Command returns the command that adds the rule now.
 func (e Extra) Command() string {
-	return command(slices.Concat([]string{map[bool]string{false: "iptables", true: "ip6tables"}[e.Six], "-t", e.Table, "-I", e.Chain}, e.Args)...)
+	program := "iptables"
+	if e.Six {
+		program = "ip6tables"
+	}
+	return command(slices.Concat([]string{program, "-t", e.Table, "-I", e.Chain}, e.Args)...)
 }
 
 // Keep returns the fix that adds the rule at boot and at a firewall reload.
@@ -47,10 +51,17 @@ func (e Extra) Keep(root fs.FS, m Manager) Fix {
 	line := "-I " + e.Chain + " " + strings.Join(e.Args, " ")
 	switch {
 	case m == Firewalld:
-		family := map[bool]string{false: "ipv4", true: "ipv6"}[e.Six]
-		return Fix{Commands: []string{permanent(slices.Concat([]string{"--direct", "--add-rule", family, e.Table, e.Chain, "0"}, e.Args)...)}}
+		family := "ipv4"
+		if e.Six {
+			family = "ipv6"
+		}
+		args := slices.Concat([]string{"--direct", "--add-rule", family, e.Table, e.Chain, "0"}, e.Args)
+		return Fix{Commands: []string{permanent(args...)}}
 	case m == Ufw && sedText.MatchString(line):
-		file := map[bool]string{false: "/etc/ufw/before.rules", true: "/etc/ufw/before6.rules"}[e.Six]
+		file := "/etc/ufw/before.rules"
+		if e.Six {
+			file = "/etc/ufw/before6.rules"
+		}
 		return Fix{Commands: []string{command("sed", "-i", `$a *`+e.Table+`\n`+line+`\nCOMMIT`, file)}}
 	}
 	return ReadSaved(root, e.Table, e.Six).Keep(line)

@@ -46,7 +46,7 @@ func Copy(root fs.FS) Files {
 		}
 		return line
 	})
-	keep(slices.Concat(savedFiles[false], savedFiles[true]), func(line string) string {
+	keep(slices.Concat(savedFiles4, savedFiles6), func(line string) string {
 		m := iptablesLine.FindStringSubmatch(line)
 		switch {
 		case m == nil:

@@ -42,7 +42,9 @@ func (b Blocker) firewalld(rules []Rule) Fix {
 	rules = slices.DeleteFunc(Each(rules), func(r Rule) bool { return r.State != "" })
 	switch {
 	case len(rules) == 0 || b.Hook != firewall.Input && b.Hook != firewall.Forward || strings.Contains(b.Chain, "_policy_"):
-		return Fix{Notes: []string{"change the rule of firewalld that drops it: see `firewall-cmd --list-all-zones` and `firewall-cmd --list-all-policies`"}}
+		return Fix{Notes: []string{
+			"change the rule of firewalld that drops it: see `firewall-cmd --list-all-zones` and `firewall-cmd --list-all-policies`",
+		}}
 	case b.Hook == firewall.Input:
 		return b.firewalldPorts(rules)
 	case len(rules[0].Src)+len(rules[0].Dst) > 0:
@@ -74,7 +76,11 @@ func (r Rule) rich(priority int, action string) string {
 	if priority != 0 {
 		text += fmt.Sprint(" priority=", priority)
 	}
-	text += map[bool]string{true: " family=ipv4", false: " family=ipv6"}[slices.Concat(r.Src, r.Dst)[0].Addr().Is4()]
+	if slices.Concat(r.Src, r.Dst)[0].Addr().Is4() {
+		text += " family=ipv4"
+	} else {
+		text += " family=ipv6"
+	}
 	if len(r.Src) > 0 {
 		text += " source address=" + list(r.Src)
 	}
@@ -157,9 +163,11 @@ func (b Blocker) firewalldEgress(rules []Rule) Fix {
 	}
 	out = append(out, b.policy(egressPolicy, zone, to, settings...)...)
 	if to[0] == anyZone && b.has("filter_FWD_"+dockerZone) {
-		out = append(out, b.policy(egressGuard, zone, []string{dockerZone}, []string{"--set-priority=-2"}, []string{"--set-target=REJECT"})...)
+		guard := b.policy(egressGuard, zone, []string{dockerZone}, []string{"--set-priority=-2"}, []string{"--set-target=REJECT"})
+		out = append(out, guard...)
 	}
-	return Fix{append(out, "firewall-cmd --reload"), []string{"containers then reach only those ports of this host that you open in the zone " + zone}}
+	note := "containers then reach only those ports of this host that you open in the zone " + zone
+	return Fix{append(out, "firewall-cmd --reload"), []string{note}}
 }
 
 // firewalldRouted accepts by address and leaves the zones alone, because pods need the ports that the host has open.

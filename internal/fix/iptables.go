@@ -46,15 +46,21 @@ type Saved struct {
 	Lines []string
 }
 
-// savedFiles are the files of Debian's iptables-persistent, Red Hat's iptables-services, Arch and Alpine. The key is true for IPv6.
-var savedFiles = map[bool][]string{
-	false: {"/etc/iptables/rules.v4", "/etc/sysconfig/iptables", "/etc/iptables/iptables.rules", "/etc/iptables/rules-save"},
-	true:  {"/etc/iptables/rules.v6", "/etc/sysconfig/ip6tables", "/etc/iptables/ip6tables.rules", "/etc/iptables/rules6-save"},
-}
+// These are the files of Debian's iptables-persistent, Red Hat's iptables-services, Arch and Alpine, for IPv4 and for IPv6.
+var (
+	savedFiles4 = []string{"/etc/iptables/rules.v4", "/etc/sysconfig/iptables", "/etc/iptables/iptables.rules", "/etc/iptables/rules-save"}
+	savedFiles6 = []string{
+		"/etc/iptables/rules.v6", "/etc/sysconfig/ip6tables", "/etc/iptables/ip6tables.rules", "/etc/iptables/rules6-save",
+	}
+)
 
 // ReadSaved returns the table from the first known file that has it.
 func ReadSaved(root fs.FS, table string, six bool) Saved {
-	for _, path := range savedFiles[six] {
+	paths := savedFiles4
+	if six {
+		paths = savedFiles6
+	}
+	for _, path := range paths {
 		_, rest, found := strings.Cut("\n"+read(root, path), "\n*"+table+"\n")
 		if body, _, complete := strings.Cut("\n"+rest, "\nCOMMIT"); found && complete {
 			return Saved{path, table, strings.Split(body, "\n")[1:]}
@@ -131,6 +137,7 @@ func (b Blocker) keep(saved Saved, rule string) Fix {
 // dropsOnlyAt reports whether the chain has no other rule that drops than the one that begins with last.
 func (s Saved) dropsOnlyAt(chain, last string) bool {
 	return !slices.ContainsFunc(s.Lines, func(line string) bool {
-		return strings.HasPrefix(line, "-A "+chain+" ") && !strings.HasPrefix(line, last) && (strings.Contains(line, "-j DROP") || strings.Contains(line, "-j REJECT"))
+		drops := strings.Contains(line, "-j DROP") || strings.Contains(line, "-j REJECT")
+		return drops && strings.HasPrefix(line, "-A "+chain+" ") && !strings.HasPrefix(line, last)
 	})
 }

@@ -18,7 +18,8 @@ func Sysctl(root fs.FS, key string, value any) Fix {
 	if strings.HasPrefix(key, "net.netfilter.nf_conntrack") { // the key exists only once the module is loaded
 		f.Commands = append(f.Commands, write("/etc/modules-load.d/overlayd-conntrack.conf", "nf_conntrack"))
 	}
-	if other, _ := ConfiguredSysctl(root, key); other != "" && other != file && (other == sysctlConf || path.Base(other) > path.Base(file)) {
+	other, _ := ConfiguredSysctl(root, key)
+	if other != "" && other != file && (other == sysctlConf || path.Base(other) > path.Base(file)) {
 		f.Notes = []string{"remove " + key + " from " + other + ", which overrides that"}
 	}
 	return f
@@ -46,7 +47,8 @@ func ConfiguredSysctl(root fs.FS, key string) (file, value string) {
 	dotted := strings.NewReplacer("/", ".")
 	for _, p := range sysctlFiles(root) {
 		for line := range strings.Lines(read(root, p)) {
-			if k, v, ok := strings.Cut(line, "="); ok && dotted.Replace(strings.TrimPrefix(strings.TrimSpace(k), "-")) == dotted.Replace(key) {
+			k, v, ok := strings.Cut(line, "=")
+			if ok && dotted.Replace(strings.TrimPrefix(strings.TrimSpace(k), "-")) == dotted.Replace(key) {
 				file, value = p, strings.TrimSpace(v)
 			}
 		}

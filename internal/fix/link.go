@@ -38,16 +38,25 @@ func (l Link) keep(root fs.FS, name string, networkd, networkManager []string, n
 // RouteMTU returns the fix that limits the packets to one address. gateway is invalid for a neighbour.
 func (l Link) RouteMTU(root fs.FS, to, gateway netip.Addr, size int) Fix {
 	host, mtu := netip.PrefixFrom(to.WithZone(""), to.BitLen()).String(), strconv.Itoa(size)
-	now, section, entry := []string{"ip", "route", "replace", to.WithZone("").String()}, []string{"[Route]", "Destination=" + host, "MTUBytes=" + mtu}, host
+	now := []string{"ip", "route", "replace", to.WithZone("").String()}
+	section := []string{"[Route]", "Destination=" + host, "MTUBytes=" + mtu} // for systemd-networkd
+	entry := host                                                            // for NetworkManager
 	if gateway.IsValid() {
-		now, section, entry = append(now, "via", gateway.String()), append(section, "Gateway="+gateway.String()), host+" "+gateway.String()
+		now = append(now, "via", gateway.String())
+		section = append(section, "Gateway="+gateway.String())
+		entry += " " + gateway.String()
 	}
-	property := map[bool]string{true: "+ipv4.routes", false: "+ipv6.routes"}[to.Is4()]
-	return Fix{Commands: []string{command(append(now, "dev", l.Name, "mtu", mtu)...)}}.
-		And(l.keep(root, fmt.Sprint("route-", to.WithZone("")), section, []string{property, entry + " mtu=" + mtu}, "add the route to the host's network configuration"))
+	property := "+ipv6.routes"
+	if to.Is4() {
+		property = "+ipv4.routes"
+	}
+	const note = "add the route to the host's network configuration"
+	persistent := l.keep(root, fmt.Sprint("route-", to.WithZone("")), section, []string{property, entry + " mtu=" + mtu}, note)
+	return Fix{Commands: []string{command(append(now, "dev", l.Name, "mtu", mtu)...)}}.And(persistent)
 }
 
 // KeepMTU returns the fix that gives a tunnel device its MTU at boot. NetworkManager has no setting for that of VXLAN.
 func (l Link) KeepMTU(root fs.FS, size int) Fix {
-	return l.keep(root, "mtu", []string{"[Link]", fmt.Sprint("MTUBytes=", size)}, nil, fmt.Sprintf("give %s the MTU %d wherever it is created", l.Name, size))
+	note := fmt.Sprintf("give %s the MTU %d wherever it is created", l.Name, size)
+	return l.keep(root, "mtu", []string{"[Link]", fmt.Sprint("MTUBytes=", size)}, nil, note)
 }

@@ -43,7 +43,11 @@ func (r Rule) nftMatches() (out []match) {
 		if len(all) == 0 {
 			return
 		}
-		protocol, text := map[bool]string{true: "ip", false: "ip6"}[all[0].Addr().Is4()], list(all)
+		protocol := "ip6"
+		if all[0].Addr().Is4() {
+			protocol = "ip"
+		}
+		text := list(all)
 		if len(all) > 1 {
 			text = "{ " + strings.ReplaceAll(text, ",", ", ") + " }"
 		}
@@ -96,7 +100,8 @@ func (b Blocker) nftables(root fs.FS, rules []Rule) Fix {
 		if b.Number > 0 {
 			rule["index"] = b.Number - 1
 		}
-		objects, plain = append(objects, object{verb: object{"rule": rule}}), plain && nftDevice.MatchString(r.In) && nftDevice.MatchString(r.Out)
+		objects = append(objects, object{verb: object{"rule": rule}})
+		plain = plain && nftDevice.MatchString(r.In) && nftDevice.MatchString(r.Out)
 		now.Commands = append(now.Commands, command("nft", verb+" rule "+chain+index+text+" accept"))
 		// The saved statement has no index. After an edit of the file a stale one would keep the whole firewall from loading.
 		later.Commands = append(later.Commands, command("sed", "-i", "$a "+verb+" rule "+chain+text+" accept", file))
@@ -131,7 +136,9 @@ func (b Blocker) nftConfig(root fs.FS) string {
 	if b.Family == "ip" {
 		family = "(?:" + family + ")?"
 	}
-	declares, err := regexp.Compile(`(?ms)^\s*table\s+` + family + regexp.QuoteMeta(b.Table) + `\s*\{(?:[^\n]|\n[^}])*?\bchain\s+` + regexp.QuoteMeta(b.Chain) + `\s*\{`)
+	tableStart := `^\s*table\s+` + family + regexp.QuoteMeta(b.Table) + `\s*\{`
+	chainStart := `\bchain\s+` + regexp.QuoteMeta(b.Chain) + `\s*\{`
+	declares, err := regexp.Compile(`(?ms)` + tableStart + `(?:[^\n]|\n[^}])*?` + chainStart)
 	if err != nil { // a name is not UTF-8
 		return ""
 	}

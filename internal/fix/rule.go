@@ -77,7 +77,10 @@ func Hosts(addresses []netip.Addr) (out []netip.Prefix) {
 	slices.SortFunc(all, netip.Addr.Compare)
 	all = slices.Compact(all)
 	for _, a := range all {
-		widest := map[bool]int{true: 24, false: 64}[a.Is4()]
+		widest := 64
+		if a.Is4() {
+			widest = 24
+		}
 		if n := len(out) - 1; len(all) > maxHosts && n >= 0 && netip.PrefixFrom(a, widest).Contains(out[n].Addr()) {
 			for !out[n].Contains(a) {
 				out[n] = netip.PrefixFrom(out[n].Addr(), out[n].Bits()-1).Masked()

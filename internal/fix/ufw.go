@@ -20,32 +20,37 @@ func (b Blocker) ufw(rules []Rule) (f Fix) {
 		if r.State != "" && (r.State == Replies || r.Out == "" || len(r.Dst) > 0) {
 			continue
 		}
-		words := []string{"ufw"}
-		if b.Hook == firewall.Forward {
-			words = append(words, "route")
-		}
-		if strings.Contains(b.Chain, "-user-") { // ahead of the operator's deny
-			words = append(words, "prepend")
-		}
-		words = append(words, "allow")
-		if r.In != "" {
-			words = append(words, "in", "on", plus(r.In))
-		}
-		if r.Out != "" {
-			words = append(words, "out", "on", plus(r.Out))
-		} else if b.Hook == firewall.Output {
-			words = append(words, "out")
-		}
-		if r.Protocol != "" {
-			words = append(words, "proto", r.Protocol)
-		}
-		if len(r.Src)+len(r.Dst) > 0 || r.Port != 0 {
-			words = append(words, "from", cmp.Or(list(r.Src), "any"), "to", cmp.Or(list(r.Dst), "any"))
-		}
-		if r.Port != 0 {
-			words = append(words, "port", r.port())
-		}
-		f = f.And(Fix{Commands: []string{command(words...)}})
+		f = f.And(Fix{Commands: []string{b.ufwAllow(r)}})
 	}
 	return f
+}
+
+// ufwAllow returns the ufw command that adds one accepting rule.
+func (b Blocker) ufwAllow(r Rule) string {
+	words := []string{"ufw"}
+	if b.Hook == firewall.Forward {
+		words = append(words, "route")
+	}
+	if strings.Contains(b.Chain, "-user-") { // ahead of the operator's deny
+		words = append(words, "prepend")
+	}
+	words = append(words, "allow")
+	if r.In != "" {
+		words = append(words, "in", "on", plus(r.In))
+	}
+	if r.Out != "" {
+		words = append(words, "out", "on", plus(r.Out))
+	} else if b.Hook == firewall.Output {
+		words = append(words, "out")
+	}
+	if r.Protocol != "" {
+		words = append(words, "proto", r.Protocol)
+	}
+	if len(r.Src)+len(r.Dst) > 0 || r.Port != 0 {
+		words = append(words, "from", cmp.Or(list(r.Src), "any"), "to", cmp.Or(list(r.Dst), "any"))
+	}
+	if r.Port != 0 {
+		words = append(words, "port", r.port())
+	}
+	return command(words...)
 }
