@@ -23,7 +23,12 @@ func NewNamespace() (*Namespace, error) {
 		if err != nil {
 			return err
 		}
-		for name, value := range map[string]string{"bridge/bridge-nf-call-iptables": "0", "bridge/bridge-nf-call-arptables": "0", "ipv6/conf/all/disable_ipv6": "1"} {
+		sysctls := map[string]string{
+			"bridge/bridge-nf-call-iptables":  "0",
+			"bridge/bridge-nf-call-arptables": "0",
+			"ipv6/conf/all/disable_ipv6":      "1",
+		}
+		for name, value := range sysctls {
 			// The kernel may lack br_netfilter or IPv6.
 			if err := os.WriteFile("/proc/sys/net/"+name, []byte(value), 0); err != nil && !errors.Is(err, os.ErrNotExist) {
 				return err

@@ -33,7 +33,8 @@ var (
 	full = &health.Check{
 		Level: slog.LevelWarn, Once: true, Message: "systemd's descriptor store is full; a restart will lose some packets",
 		Name: "descriptor_store", Effect: "the next restart of overlayd loses packets or DNS queries of some networks",
-		Remedy: "run `systemctl edit overlayd`, raise both FileDescriptorStoreMax and Environment=FDSTORE, to at most 7000, and restart overlayd",
+		Remedy: "run `systemctl edit overlayd`, raise both FileDescriptorStoreMax and Environment=FDSTORE, to at most 7000, " +
+			"and restart overlayd",
 	}
 	failed = &health.Check{Level: slog.LevelWarn, Message: "cannot update systemd's descriptor store"}
 )

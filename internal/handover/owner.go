@@ -141,7 +141,8 @@ func (s *supervisor) judge(c *child) (confirmed bool, err error) {
 		return true, nil
 	}
 	if age > s.Limits.Trial {
-		return false, fmt.Errorf("the pod is not ready after %v, so the former one returns: see the log of the container agent", s.Limits.Trial)
+		return false, fmt.Errorf("the pod is not ready after %v, so the former one returns: "+
+			"see the log of the container agent", s.Limits.Trial)
 	}
 	s.setPhase(Trial)
 	return false, nil

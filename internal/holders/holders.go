@@ -49,7 +49,8 @@ func socketInode(a netip.AddrPort, protocol string) (inode string, found bool) {
 		lines.Scan() // the heading
 		for lines.Scan() {
 			local, listening, inode, ok := parseSocket(lines.Text())
-			if ok && (listening || protocol == "udp") && local.Port() == a.Port() && inTheWay(local.Addr(), a.Addr()) {
+			receives := listening || protocol == "udp"
+			if ok && receives && local.Port() == a.Port() && inTheWay(local.Addr(), a.Addr()) {
 				return inode, true
 			}
 		}

@@ -21,7 +21,13 @@ type Listener struct {
 
 // Takes reports whether the socket receives packets for an address that arrive on a device.
 func (l Listener) Takes(to netip.AddrPort, device string) bool {
-	return l.At.Port() == to.Port() && inTheWay(l.At.Addr(), to.Addr()) && !(l.V6Only && to.Addr().Is4()) && (l.Device == "" || l.Device == device)
+	if l.V6Only && to.Addr().Is4() {
+		return false
+	}
+	if l.Device != "" && l.Device != device {
+		return false
+	}
+	return l.At.Port() == to.Port() && inTheWay(l.At.Addr(), to.Addr())
 }
 
 // Listeners lists the IPPROTO_TCP or IPPROTO_UDP listeners in the calling thread's namespace. It needs sock_diag(7).
@@ -40,7 +46,10 @@ func Listeners(protocol byte) (out []Listener, err error) {
 		request := make([]byte, requestLen)
 		request[0], request[1] = family, protocol
 		binary.NativeEndian.PutUint32(request[4:], 1<<state)
-		messages, err := c.Execute(netlink.Message{Header: netlink.Header{Type: unix.SOCK_DIAG_BY_FAMILY, Flags: netlink.Request | netlink.Dump}, Data: request})
+		messages, err := c.Execute(netlink.Message{
+			Header: netlink.Header{Type: unix.SOCK_DIAG_BY_FAMILY, Flags: netlink.Request | netlink.Dump},
+			Data:   request,
+		})
 		if err != nil {
 			return nil, err
 		}
@@ -51,12 +60,17 @@ func Listeners(protocol byte) (out []Listener, err error) {
 			word := func(at int) int { return int(binary.NativeEndian.Uint32(m.Data[at:])) }
 			address, _ := netip.AddrFromSlice(m.Data[8:][:[]int{4, 16}[i]])
 			index, queued, backlog := word(40), word(56), word(60)
-			l := Listener{At: netip.AddrPortFrom(address, binary.BigEndian.Uint16(m.Data[4:])), Full: protocol == unix.IPPROTO_TCP && queued > backlog}
+			l := Listener{
+				At:   netip.AddrPortFrom(address, binary.BigEndian.Uint16(m.Data[4:])),
+				Full: protocol == unix.IPPROTO_TCP && queued > backlog,
+			}
 			if device, err := net.InterfaceByIndex(index); err == nil {
 				l.Device = device.Name
 			}
 			attributes, _ := netlink.UnmarshalAttributes(m.Data[messageLen:])
-			l.V6Only = slices.ContainsFunc(attributes, func(a netlink.Attribute) bool { return a.Type == attrV6Only && bytes.Equal(a.Data, []byte{1}) })
+			l.V6Only = slices.ContainsFunc(attributes, func(a netlink.Attribute) bool {
+				return a.Type == attrV6Only && bytes.Equal(a.Data, []byte{1})
+			})
 			out = append(out, l)
 		}
 	}

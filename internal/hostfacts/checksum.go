@@ -31,6 +31,7 @@ func (s *State) checksum() []Finding {
 	return []Finding{{
 		Check: Checksum, Lost: true, Problem: fmt.Sprintf("%d UDP datagrams came with a wrong checksum, and the kernel dropped them", n),
 		Effect: "if they are VXLAN, large transfers from that host stall",
-		Remedy: "turn off the checksum offload of the card that sends them: `ethtool -K DEVICE tx off` there, or `rx off` here; to keep that, set TransmitChecksumOffload=no in a .link file of systemd, or ethtool.feature-tx in NetworkManager",
+		Remedy: "turn off the checksum offload of the card that sends them: `ethtool -K DEVICE tx off` there, or `rx off` here; " +
+			"to keep that, set TransmitChecksumOffload=no in a .link file of systemd, or ethtool.feature-tx in NetworkManager",
 	}}
 }

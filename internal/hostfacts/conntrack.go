@@ -31,10 +31,20 @@ func ReadTracking() Tracking {
 	sums := parseCounts(readText(countsFile))
 	if len(sums) == 0 && limit > 0 { // a kernel without CONFIG_NF_CONNTRACK_PROCFS
 		counts, _ := ctflow.Counts()
-		sums = map[string]uint64{"insert_failed": counts[ctflow.InsertFailed], "drop": counts[ctflow.Drop], "early_drop": counts[ctflow.EarlyDrop]}
+		sums = map[string]uint64{
+			"insert_failed": counts[ctflow.InsertFailed],
+			"drop":          counts[ctflow.Drop],
+			"early_drop":    counts[ctflow.EarlyDrop],
+		}
 	}
 	collided := sums["insert_failed"] // which the kernel counts as a drop too
-	return Tracking{Entries: entries, Limit: limit, Dropped: sums["drop"] - min(sums["drop"], collided), Evicted: sums["early_drop"], Collided: collided}
+	return Tracking{
+		Entries:  entries,
+		Limit:    limit,
+		Dropped:  sums["drop"] - min(sums["drop"], collided),
+		Evicted:  sums["early_drop"],
+		Collided: collided,
+	}
 }
 
 // number parses a decimal number, and returns 0 on error.
@@ -78,10 +88,12 @@ func (s *State) conntrack(root fs.FS) (out []Finding) {
 	}
 	dropped, evicted := s.Lost[ConntrackDropped], s.Lost[ConntrackEvicted]
 	if dropped > 0 {
-		overflow(Finding{Check: ConntrackDropped, Lost: true, Problem: fmt.Sprintf("the conntrack table was full, and %d packets of new connections were dropped", dropped)})
+		problem := fmt.Sprintf("the conntrack table was full, and %d packets of new connections were dropped", dropped)
+		overflow(Finding{Check: ConntrackDropped, Lost: true, Problem: problem})
 	}
 	if evicted > 0 {
-		overflow(Finding{Check: ConntrackEvicted, Lost: true, Problem: fmt.Sprintf("the conntrack table was full, and %d unreplied entries were evicted", evicted)})
+		problem := fmt.Sprintf("the conntrack table was full, and %d unreplied entries were evicted", evicted)
+		overflow(Finding{Check: ConntrackEvicted, Lost: true, Problem: problem})
 	}
 	if s.ConntrackNearlyFull() {
 		overflow(Finding{
@@ -92,8 +104,9 @@ func (s *State) conntrack(root fs.FS) (out []Finding) {
 	}
 	if n := s.Lost[ConntrackCollided]; n > 0 {
 		f := Finding{
-			Check: ConntrackCollided, Lost: true, Problem: fmt.Sprintf("%d packets were dropped because two connections got the same port at the same time", n),
-			Remedy: "look for masquerade rules without --random-fully in `iptables-save -t nat`",
+			Check: ConntrackCollided, Lost: true,
+			Problem: fmt.Sprintf("%d packets were dropped because two connections got the same port at the same time", n),
+			Remedy:  "look for masquerade rules without --random-fully in `iptables-save -t nat`",
 		}
 		if len(t.Predictable) > 0 {
 			f.Remedy = "add --random-fully to the masquerade rules in " + strings.Join(t.Predictable, ", ")

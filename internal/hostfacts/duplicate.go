@@ -44,7 +44,8 @@ func FindDuplicate(ctx context.Context, a netip.Addr) (*Duplicate, error) {
 	mac, err := probeARP(ctx, devices[i], a, func(mac net.HardwareAddr) bool {
 		// Ignore this host's other interfaces on the same link, and routers: some clouds use proxy ARP for all
 		// addresses.
-		return slices.ContainsFunc(devices, func(d net.Interface) bool { return bytes.Equal(d.HardwareAddr, mac) }) || isRouter(devices[i], mac)
+		isOwn := slices.ContainsFunc(devices, func(d net.Interface) bool { return bytes.Equal(d.HardwareAddr, mac) })
+		return isOwn || isRouter(devices[i], mac)
 	})
 	if mac == nil || err != nil {
 		return nil, err
@@ -101,7 +102,8 @@ func probeARP(ctx context.Context, d net.Interface, a netip.Addr, pass func(net.
 
 // isRouter reports whether a MAC address belongs to a gateway on a device.
 func isRouter(d net.Interface, mac net.HardwareAddr) bool {
-	routes, _ := netlink.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{LinkIndex: d.Index}, netlink.RT_FILTER_OIF) // an error counts as no router
+	// An error counts as no router.
+	routes, _ := netlink.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{LinkIndex: d.Index}, netlink.RT_FILTER_OIF)
 	known, _ := netlink.NeighList(d.Index, netlink.FAMILY_V4)
 	return slices.ContainsFunc(known, func(n netlink.Neigh) bool {
 		return bytes.Equal(n.HardwareAddr, mac) && slices.ContainsFunc(routes, func(r netlink.Route) bool { return r.Gw.Equal(n.IP) })
@@ -115,8 +117,9 @@ func (s *State) duplicate() []Finding {
 	d := s.Duplicates[0]
 	return []Finding{{
 		Check: AddressShared, Lost: true,
-		Problem: fmt.Sprintf("another machine, with the MAC address %s on the network of %s, has the address %v of this host", d.MAC, d.Device, d.Address),
-		Effect:  "traffic for this host alternates between the two machines",
-		Remedy:  "give one of them another address",
+		Problem: fmt.Sprintf("another machine, with the MAC address %s on the network of %s, has the address %v of this host",
+			d.MAC, d.Device, d.Address),
+		Effect: "traffic for this host alternates between the two machines",
+		Remedy: "give one of them another address",
 	}}
 }

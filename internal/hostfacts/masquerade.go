@@ -23,7 +23,8 @@ func Predictable() []string {
 	defer conn.Close()
 	var out []string
 	for _, c := range chains {
-		if c.Type != nftables.ChainTypeNAT && c.Hooknum != nil || c.Table.Name == ruleset.TableName { // which chooses random or published ports, and may have thousands of chains
+		// overlayd's own table chooses random or published ports, and may have thousands of chains.
+		if c.Type != nftables.ChainTypeNAT && c.Hooknum != nil || c.Table.Name == ruleset.TableName {
 			continue
 		}
 		rules, _ := conn.GetRules(c.Table, c) // a chain that is gone has none

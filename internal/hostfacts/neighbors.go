@@ -41,23 +41,9 @@ func ReadNeighbors() ([]Neighbors, error) {
 		if len(a) < header {
 			continue
 		}
-		attrs, err := nl.ParseRouteAttr(a[header:])
+		n, whole, err := parseNeighborTable(a[header:])
 		if err != nil {
 			return nil, fmt.Errorf("read the neighbour tables: %w", err)
-		}
-		var n Neighbors
-		whole := false // the dump also has an entry for each device, without ndt_config
-		for _, x := range attrs {
-			switch v := x.Value; {
-			case x.Attr.Type == attrName:
-				n.Name = nl.BytesToString(v)
-			case x.Attr.Type == attrThresh3 && len(v) >= 4:
-				n.Limit = binary.NativeEndian.Uint32(v)
-			case x.Attr.Type == attrConfig && len(v) >= configEntries+4:
-				n.Entries, whole = binary.NativeEndian.Uint32(v[configEntries:]), true
-			case x.Attr.Type == attrStats && len(v) >= statsTableFull+8:
-				n.Overflows = binary.NativeEndian.Uint64(v[statsTableFull:])
-			}
 		}
 		if whole && n.Limit > 0 {
 			if n.nearlyFull() {
@@ -67,6 +53,28 @@ func ReadNeighbors() ([]Neighbors, error) {
 		}
 	}
 	return out, nil
+}
+
+// parseNeighborTable parses the attributes of an RTM_NEWNEIGHTBL message. whole is false for the message about a single device,
+// which has no ndt_config.
+func parseNeighborTable(data []byte) (n Neighbors, whole bool, err error) {
+	attrs, err := nl.ParseRouteAttr(data)
+	if err != nil {
+		return n, false, err
+	}
+	for _, x := range attrs {
+		switch v := x.Value; {
+		case x.Attr.Type == attrName:
+			n.Name = nl.BytesToString(v)
+		case x.Attr.Type == attrThresh3 && len(v) >= 4:
+			n.Limit = binary.NativeEndian.Uint32(v)
+		case x.Attr.Type == attrConfig && len(v) >= configEntries+4:
+			n.Entries, whole = binary.NativeEndian.Uint32(v[configEntries:]), true
+		case x.Attr.Type == attrStats && len(v) >= statsTableFull+8:
+			n.Overflows = binary.NativeEndian.Uint64(v[statsTableFull:])
+		}
+	}
+	return n, whole, nil
 }
 
 // nearlyFull reports whether the table is worth a finding.
@@ -122,10 +130,11 @@ func (s *State) neighbors(root fs.FS) (out []Finding) {
 	for _, n := range s.Neighbors {
 		if n.Limit > 0 && n.nearlyFull() {
 			return append(out, Finding{
-				Check:   NeighborsFull,
-				Problem: fmt.Sprintf("the kernel's neighbour table %s is %d %% full, with %d of %d entries", n.Name, uint64(n.Entries)*100/uint64(n.Limit), n.Entries, n.Limit),
-				Effect:  "this host and its containers cannot reach new neighbours when it is full",
-				Remedy:  "raise the limit: " + n.raise(root).String(),
+				Check: NeighborsFull,
+				Problem: fmt.Sprintf("the kernel's neighbour table %s is %d %% full, with %d of %d entries",
+					n.Name, uint64(n.Entries)*100/uint64(n.Limit), n.Entries, n.Limit),
+				Effect: "this host and its containers cannot reach new neighbours when it is full",
+				Remedy: "raise the limit: " + n.raise(root).String(),
 			})
 		}
 	}

@@ -20,7 +20,9 @@ const (
 
 // Checks returns the names of all checks, causes first.
 func Checks() []string {
-	return []string{AddressShared, Checksum, ConntrackDropped, ConntrackEvicted, ConntrackCollided, NeighborsDropped, ConntrackFull, NeighborsFull}
+	return []string{
+		AddressShared, Checksum, ConntrackDropped, ConntrackEvicted, ConntrackCollided, NeighborsDropped, ConntrackFull, NeighborsFull,
+	}
 }
 
 // A table is reported from nearlyFull percent on. From full percent on, it loses packets.

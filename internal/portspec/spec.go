@@ -105,7 +105,8 @@ func (p *Spec) parse(s string) (err error) {
 		return err
 	}
 	if h, e := p.Host.Len(), p.Endpoint.Len(); h > 0 && e > 1 && h != e {
-		return fmt.Errorf("the range of the host has %d ports and that of the endpoint %d; make them equally long, as in 8000-8010:9000-9010", h, e)
+		return fmt.Errorf("the range of the host has %d ports and that of the endpoint %d; "+
+			"make them equally long, as in 8000-8010:9000-9010", h, e)
 	}
 	return nil
 }
@@ -138,7 +139,8 @@ func (p *Spec) cutProtocol(s string) (rest string, err error) {
 	case "sctp":
 		p.SCTP = true
 	default:
-		return "", fmt.Errorf("%s is no protocol that can be published; write /tcp, /udp or /sctp, or nothing for TCP", printable.Quote(protocol))
+		return "", fmt.Errorf("%s is no protocol that can be published; write /tcp, /udp or /sctp, or nothing for TCP",
+			printable.Quote(protocol))
 	}
 	return rest, nil
 }
@@ -162,7 +164,8 @@ func (p *Spec) parseHost(s string) (err error) {
 	a, err := netip.ParseAddr(text)
 	p.Address = a.Unmap()
 	if err != nil || a.Zone() != "" || p.Address.IsMulticast() {
-		return fmt.Errorf("%s is not an address of a host; write it as in 192.0.2.1:8080:80 or [2001:db8::1]:8080:80", printable.Quote(address))
+		return fmt.Errorf("%s is not an address of a host; write it as in 192.0.2.1:8080:80 or [2001:db8::1]:8080:80",
+			printable.Quote(address))
 	}
 	return nil
 }

@@ -79,7 +79,7 @@ func Quote(s string) string {
 	return fmt.Sprintf("%+q", s)
 }
 
-// Shorten cuts the middle out of a message that repeats a very long input. The start names the input, and the end has the remedy.
+// Shorten cuts the middle out of a message that repeats a very long input. The start names the input, and the end has the fix.
 func Shorten(message string) string {
 	const limit, head, tail = 500, 80, 200 // bytes
 	if len(message) <= limit {

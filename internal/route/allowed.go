@@ -69,7 +69,8 @@ func ParseAllowed(words []string) (a Allowed, err error) {
 		case notPrefix == nil:
 			a.Prefixes = append(a.Prefixes, p)
 		case !isInterfaceName(w):
-			err = fmt.Errorf("%+.32q is neither a prefix nor an interface name; give a prefix such as 198.51.100.0/24, a name that `ip link` shows, or %s", w, AllowAny)
+			err = fmt.Errorf("%+.32q is neither a prefix nor an interface name; "+
+				"give a prefix such as 198.51.100.0/24, a name that `ip link` shows, or %s", w, AllowAny)
 		default:
 			a.Interfaces = append(a.Interfaces, w)
 		}
@@ -82,7 +83,13 @@ func ParseAllowed(words []string) (a Allowed, err error) {
 
 // isInterfaceName is stricter than the kernel. It rejects wildcards, which would silently match nothing.
 func isInterfaceName(s string) bool {
-	return s != "" && len(s) <= maxName && s[0] != '-' && s[0] != '.' && !strings.ContainsFunc(s, func(r rune) bool {
+	if s == "" || len(s) > maxName {
+		return false
+	}
+	if s[0] == '-' || s[0] == '.' {
+		return false
+	}
+	return !strings.ContainsFunc(s, func(r rune) bool {
 		return r > unicode.MaxASCII || !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_.+@", r)
 	})
 }

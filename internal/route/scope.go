@@ -18,8 +18,13 @@ type Scope struct {
 // Allows reports whether a datagram to dst may leave by an interface.
 func (s *Scope) Allows(device string, dst netip.Addr) bool {
 	dst = dst.WithZone("")
-	return s == nil || device == "lo" || slices.Contains(s.Interfaces, device) || slices.Contains(s.Exempt, dst) ||
-		slices.Contains(s.Limited, device) && slices.ContainsFunc(s.Prefixes, func(p netip.Prefix) bool { return p.Contains(dst) })
+	if s == nil || device == "lo" {
+		return true
+	}
+	if slices.Contains(s.Interfaces, device) || slices.Contains(s.Exempt, dst) {
+		return true
+	}
+	return slices.Contains(s.Limited, device) && slices.ContainsFunc(s.Prefixes, func(p netip.Prefix) bool { return p.Contains(dst) })
 }
 
 // Check returns an *OutsideError unless s allows the datagram.
@@ -43,7 +48,10 @@ func (s *Scope) Equal(o *Scope) bool {
 	if s == nil || o == nil {
 		return s == o
 	}
-	return slices.Equal(s.Interfaces, o.Interfaces) && slices.Equal(s.Limited, o.Limited) && slices.Equal(s.Prefixes, o.Prefixes) && slices.Equal(s.Exempt, o.Exempt)
+	return slices.Equal(s.Interfaces, o.Interfaces) &&
+		slices.Equal(s.Limited, o.Limited) &&
+		slices.Equal(s.Prefixes, o.Prefixes) &&
+		slices.Equal(s.Exempt, o.Exempt)
 }
 
 // OutsideError reports a route that leaves a Scope.

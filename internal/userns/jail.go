@@ -34,7 +34,8 @@ const (
 // systemFiles are all that a jail sees of the machine.
 func systemFiles() []string {
 	return []string{
-		"/bin", "/sbin", "/lib", "/lib32", "/lib64", "/usr/bin", "/usr/sbin", "/usr/lib", "/usr/lib32", "/usr/lib64", "/usr/libexec", "/usr/share",
+		"/bin", "/sbin", "/lib", "/lib32", "/lib64",
+		"/usr/bin", "/usr/sbin", "/usr/lib", "/usr/lib32", "/usr/lib64", "/usr/libexec", "/usr/share",
 		"/etc/alternatives", "/etc/ld.so.cache", "/etc/iproute2", "/etc/protocols", "/etc/services", "/etc/ethertypes",
 		"/dev/null", "/dev/zero", "/dev/random", "/dev/urandom",
 	}
@@ -76,7 +77,8 @@ func Jail(args ...string) (*exec.Cmd, error) {
 // spareID draws a user ID from a range that accounts do not use. The second range is for containers with 65536 IDs.
 func spareID() (int, error) {
 	for _, id := range []int{2_100_000_000 + rand.IntN(1<<24), 60706 + rand.IntN(400)} {
-		if slices.ContainsFunc(identity("uid_map", 0), func(m syscall.SysProcIDMap) bool { return m.HostID <= id && id-m.HostID < m.Size }) {
+		coversID := func(m syscall.SysProcIDMap) bool { return m.HostID <= id && id-m.HostID < m.Size }
+		if slices.ContainsFunc(identity("uid_map", 0), coversID) {
 			return id, nil
 		}
 	}
@@ -96,7 +98,14 @@ func buildRoot() error {
 			err = cmp.Or(err, restore(name, jailRoot+name, info.Mode()))
 		}
 	}
-	for name, to := range map[string]string{"/var/run": "/run", "/dev/fd": "/proc/self/fd", "/dev/stdin": "fd/0", "/dev/stdout": "fd/1", "/dev/stderr": "fd/2"} {
+	symlinks := map[string]string{
+		"/var/run":    "/run",
+		"/dev/fd":     "/proc/self/fd",
+		"/dev/stdin":  "fd/0",
+		"/dev/stdout": "fd/1",
+		"/dev/stderr": "fd/2",
+	}
+	for name, to := range symlinks {
 		err = cmp.Or(err, os.Symlink(to, jailRoot+name))
 	}
 	for name, text := range map[string]string{"hosts": "", "resolv.conf": "", "nsswitch.conf": "hosts: files\n"} {

@@ -11,27 +11,27 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// refusal adds the remedy to an error of creating a space. sysctls is /proc/sys.
+// refusal adds the fix to an error of creating a space. sysctls is /proc/sys.
 func refusal(sysctls string, err error) error {
 	is := func(key, value string) bool {
 		text, _ := os.ReadFile(filepath.Join(sysctls, key)) // most kernels lack some of these
 		return strings.TrimSpace(string(text)) == value
 	}
-	var remedy string
+	var fix string
 	switch {
 	case errors.Is(err, unix.ENOSPC):
-		remedy = "the limit on namespaces is 0 or reached. An administrator raises it with `sysctl -w user.max_user_namespaces=15000`, " +
+		fix = "the limit on namespaces is 0 or reached. An administrator raises it with `sysctl -w user.max_user_namespaces=15000`, " +
 			"and likewise max_mnt_namespaces, max_pid_namespaces and max_net_namespaces"
 	case !errors.Is(err, fs.ErrPermission):
 		return fmt.Errorf("create the lab's namespaces: %w", err)
 	case is("kernel/unprivileged_userns_clone", "0"):
-		remedy = "only root may create user namespaces. An administrator allows them with `sysctl -w kernel.unprivileged_userns_clone=1`"
+		fix = "only root may create user namespaces. An administrator allows them with `sysctl -w kernel.unprivileged_userns_clone=1`"
 	case is("kernel/apparmor_restrict_unprivileged_userns", "1"):
-		remedy = "AppArmor restricts user namespaces. An administrator installs the profile in docs/labs.md, " +
+		fix = "AppArmor restricts user namespaces. An administrator installs the profile in docs/labs.md, " +
 			"or runs `sysctl -w kernel.apparmor_restrict_unprivileged_userns=0`"
 	default:
-		remedy = "a container, a chroot or a security policy forbids user namespaces. " +
+		fix = "a container, a chroot or a security policy forbids user namespaces. " +
 			"An administrator has to allow them; in Docker, use the options in .devcontainer/devcontainer.json"
 	}
-	return fmt.Errorf("create the lab's namespaces: %w: %s", err, remedy)
+	return fmt.Errorf("create the lab's namespaces: %w: %s", err, fix)
 }

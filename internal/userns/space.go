@@ -67,7 +67,8 @@ func Join(name string) (*Space, error) {
 	}
 	if uid := peer(conn); uid != os.Geteuid() {
 		conn.Close()
-		return nil, fmt.Errorf("join the lab's namespaces: user %d has taken the socket %s: ask that user to stop the process", uid, address(name))
+		return nil, fmt.Errorf("join the lab's namespaces: user %d has taken the socket %s: ask that user to stop the process",
+			uid, address(name))
 	}
 	return receive(conn)
 }

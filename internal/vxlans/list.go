@@ -56,6 +56,27 @@ func list() ([]Device, error) {
 		}
 	}
 
+	away, err := linksElsewhere(c)
+	if err != nil {
+		return nil, err
+	}
+	if len(away) == 0 {
+		return devices, nil
+	}
+	self, err := ownID(c)
+	if err != nil {
+		return nil, err
+	}
+	for _, l := range away {
+		if l.socketNamespace == self {
+			devices = append(devices, l.device(true))
+		}
+	}
+	return devices, nil
+}
+
+// linksElsewhere returns the VXLAN devices in other namespaces whose socket is not in the device's own namespace.
+func linksElsewhere(c *netlink.Conn) ([]link, error) {
 	namespaces, err := dump(c, unix.RTM_GETNSID, make([]byte, unix.NLMSG_ALIGNTO))
 	if err != nil {
 		return nil, err
@@ -76,19 +97,7 @@ func list() ([]Device, error) {
 		}
 		away = append(away, slices.DeleteFunc(there, func(l link) bool { return !l.vxlan || l.socketNamespace == noNamespace })...)
 	}
-	if len(away) == 0 {
-		return devices, nil
-	}
-	self, err := ownID(c)
-	if err != nil {
-		return nil, err
-	}
-	for _, l := range away {
-		if l.socketNamespace == self {
-			devices = append(devices, l.device(true))
-		}
-	}
-	return devices, nil
+	return away, nil
 }
 
 // dump runs a dump request. It repeats the request if a concurrent change has made the answer inconsistent, and takes

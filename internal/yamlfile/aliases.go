@@ -32,11 +32,13 @@ func (e *expansion) size(n *yaml.Node) (int, *Error) {
 	if n.Kind == yaml.AliasNode {
 		size, complete := e.sizes[n.Alias]
 		if !complete {
-			return 0, &Error{Line: n.Line, Err: fmt.Errorf("the alias *%s is inside its own anchor, or in another document: move it after the anchored value", n.Value)}
+			return 0, &Error{Line: n.Line, Err: fmt.Errorf("the alias *%s is inside its own anchor, or in another document: "+
+				"move it after the anchored value", n.Value)}
 		}
 		e.aliased += size
 		if e.aliased > e.limit {
-			return 0, &Error{Line: n.Line, Err: fmt.Errorf("the aliases up to here stand for more than %d keys and values, which is the limit: use fewer aliases", e.limit)}
+			return 0, &Error{Line: n.Line, Err: fmt.Errorf("the aliases up to here stand for more than %d keys and values, "+
+				"which is the limit: use fewer aliases", e.limit)}
 		}
 		return size, nil
 	}

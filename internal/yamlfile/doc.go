@@ -1,7 +1,7 @@
 // Package yamlfile decodes the YAML files that people write: the configuration of overlayd, policies and the scenarios of labs.
 //
 // It fills a struct by its `yaml` tags. An unknown key, a repeated key and a value of the wrong kind are each an *Error with the line,
-// the key and a remedy. yaml.v3 parses the file. This package walks the nodes itself, because yaml.v3 does not keep the lines of what
+// the key and a fix. yaml.v3 parses the file. This package walks the nodes itself, because yaml.v3 does not keep the lines of what
 // it has decoded, reads 042 as octal and truncates 42.9.
 //
 //   - parse.go: the size limit, documents, and the causes of syntax errors

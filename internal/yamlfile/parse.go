@@ -84,7 +84,10 @@ func parse(data []byte) (*yaml.Node, *Error) {
 			return nil, syntaxError(data, err)
 		case isNull(doc.Content[0]):
 		case root != nil:
-			return nil, &Error{Line: doc.Line, Err: errors.New("a second YAML document begins here: overlayd reads one; take out the line ---")}
+			return nil, &Error{
+				Line: doc.Line,
+				Err:  errors.New("a second YAML document begins here: overlayd reads one; take out the line ---"),
+			}
 		default:
 			root = doc.Content[0]
 		}

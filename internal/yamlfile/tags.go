@@ -47,7 +47,8 @@ func beginsWithChild(n *yaml.Node) bool {
 }
 
 func tagError(line int, tag string) *Error {
-	return errorf(line, "YAML reads %.80q as a tag, which has no effect here and negates nothing: write the values that you want without it, or put the text in quotes", tag)
+	return errorf(line, "YAML reads %.80q as a tag, which has no effect here and negates nothing: "+
+		"write the values that you want without it, or put the text in quotes", tag)
 }
 
 // tagPositions returns the positions at which a node with a tag may begin: each "!", and each anchor that a "!" follows.
