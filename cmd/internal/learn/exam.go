@@ -54,8 +54,10 @@ name by default.
 
 A teacher keeps the seed secret, and gives the students what --ticket prints.
 A ticket draws the same exams, but --key and learn grade refuse it.`,
-		Example: "  overlayctl learn exam --seed practice\n  overlayctl learn exam --seed SECRET --ticket\n  overlayctl learn exam --seed SECRET --key s1234",
-		Args:    cobra.MaximumNArgs(1),
+		Example: "  overlayctl learn exam --seed practice\n" +
+			"  overlayctl learn exam --seed SECRET --ticket\n" +
+			"  overlayctl learn exam --seed SECRET --key s1234",
+		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			class, err := flags.class(key)
 			if err != nil {
@@ -153,9 +155,14 @@ func inExam(all []*cobra.Command) []*cobra.Command {
 	for i, cmd := range all {
 		switch name := cmd.Name(); {
 		case name == "check":
-			all[i] = &cobra.Command{Use: name, Short: "run fix.sh on new hosts, as the grader will", Args: noArgs, RunE: func(cmd *cobra.Command, _ []string) error {
-				return s.check(cmd.Context(), page.New(cmd.OutOrStdout()))
-			}}
+			all[i] = &cobra.Command{
+				Use:   name,
+				Short: "run fix.sh on new hosts, as the grader will",
+				Args:  noArgs,
+				RunE: func(cmd *cobra.Command, _ []string) error {
+					return s.check(cmd.Context(), page.New(cmd.OutOrStdout()))
+				},
+			}
 		case name == "task":
 			cmd.Short = "show the goals and rules again"
 		case name == "reset":
@@ -182,7 +189,8 @@ func (s sitting) check(ctx context.Context, p *page.Page) error {
 	p.Printf("\nfix.sh: %s\n\n", r.Status)
 	for _, o := range r.Checks {
 		if o.OK {
-			p.Printf("%s       %s\n", p.Style(page.Green, "ok"), strings.ReplaceAll(page.Wrap(o.Expected, textWidth()-9), "\n", "\n         "))
+			indented := strings.ReplaceAll(page.Wrap(o.Expected, textWidth()-9), "\n", "\n         ")
+			p.Printf("%s       %s\n", p.Style(page.Green, "ok"), indented)
 		} else if r.Status != exam.NotRun {
 			showResult(p, scene.Result{Expected: o.Expected, Saw: o.Saw})
 		}
@@ -206,10 +214,15 @@ func checkerCommand() *cobra.Command {
 }
 
 func hostsCommand() *cobra.Command {
-	return &cobra.Command{Use: exam.HostName + " JSON", Hidden: true, Args: cobra.ExactArgs(1), RunE: func(cmd *cobra.Command, args []string) error {
-		if err := cmp.Or(os.MkdirAll(scene.Dir, 0o755), writeJSON(sessionFile, state{Closed: []string{"router"}})); err != nil {
-			return err
-		}
-		return exam.Host(cmd.Context(), args[0])
-	}}
+	return &cobra.Command{
+		Use:    exam.HostName + " JSON",
+		Hidden: true,
+		Args:   cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := cmp.Or(os.MkdirAll(scene.Dir, 0o755), writeJSON(sessionFile, state{Closed: []string{"router"}})); err != nil {
+				return err
+			}
+			return exam.Host(cmd.Context(), args[0])
+		},
+	}
 }

@@ -79,7 +79,8 @@ func gradeAll(ctx context.Context, all []exam.Submission, jobs int, results *exa
 			return err
 		}
 		if r.Graded {
-			p.Printf("%-*s  %3d points  diagnosis %2d  repair %2d  fix.sh: %s\n", width, r.Name, r.Points, r.DiagnosisPoints, r.RepairPoints, r.Status)
+			p.Printf("%-*s  %3d points  diagnosis %2d  repair %2d  fix.sh: %s\n",
+				width, r.Name, r.Points, r.DiagnosisPoints, r.RepairPoints, r.Status)
 		} else {
 			failed++
 			p.Printf("%-*s  %s\n", width, r.Name, p.Style(page.Red, "not graded"))

@@ -21,7 +21,8 @@ open task. Values that differ for each student appear as names or blanks.
 
 LESSON is a name, a number, or the folder of your own lesson. None of its
 scripts run.`,
-		Example:           "  overlayctl learn handout black-hole > black-hole.html\n  overlayctl learn handout --solutions ./my-lesson > key.html",
+		Example: "  overlayctl learn handout black-hole > black-hole.html\n" +
+			"  overlayctl learn handout --solutions ./my-lesson > key.html",
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: completeLesson,
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -16,9 +16,10 @@ import (
 
 func onCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:     "on HOST [COMMAND]",
-		Short:   "run a command on a host, or open a shell there",
-		Long:    "on runs a command on a host, in a container or on the router. Without a command it opens a shell there, and exit comes back.",
+		Use:   "on HOST [COMMAND]",
+		Short: "run a command on a host, or open a shell there",
+		Long: "on runs a command on a host, in a container or on the router. " +
+			"Without a command it opens a shell there, and exit comes back.",
 		Example: "  on h2\n  on router tcpdump -ni h1 &",
 		RunE: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 {

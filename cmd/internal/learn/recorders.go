@@ -54,15 +54,20 @@ func startRecorders(ctx context.Context, l *testbed.Lab) error {
 }
 
 func recordCommand() *cobra.Command {
-	return &cobra.Command{Use: recordName + " NAME", Hidden: true, Args: cobra.ExactArgs(1), RunE: func(cmd *cobra.Command, args []string) error {
-		l, err := scene.OpenLab()
-		if err != nil {
-			return err
-		}
-		record, ok := recorders(l)[args[0]]
-		if !ok {
-			return fmt.Errorf("this lab has no recorder %q", args[0])
-		}
-		return record(cmd.Context(), l, recordDir(args[0]))
-	}}
+	return &cobra.Command{
+		Use:    recordName + " NAME",
+		Hidden: true,
+		Args:   cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			l, err := scene.OpenLab()
+			if err != nil {
+				return err
+			}
+			record, ok := recorders(l)[args[0]]
+			if !ok {
+				return fmt.Errorf("this lab has no recorder %q", args[0])
+			}
+			return record(cmd.Context(), l, recordDir(args[0]))
+		},
+	}
 }

@@ -136,7 +136,8 @@ func (s *session) showStep() {
 	if s.finished() {
 		s.say(s.Scene.Lesson.Outro)
 		if _, ok := following(s.Scene.Lesson); ok {
-			s.say("**You have finished this lesson.** The hosts stay for you to try things. `next` starts the next lesson, and `exit` leaves.")
+			s.say("**You have finished this lesson.** The hosts stay for you to try things. " +
+				"`next` starts the next lesson, and `exit` leaves.")
 		} else {
 			s.say("**You have finished this lesson.** The hosts stay for you to try things, until you `exit`.")
 		}

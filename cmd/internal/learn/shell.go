@@ -116,16 +116,21 @@ func noArgs(cmd *cobra.Command, args []string) error {
 // enterCommand is the first process of each terminal in a space.
 func enterCommand() *cobra.Command {
 	var again, restart bool
-	cmd := &cobra.Command{Use: enterName + " PROGRESS LESSON", Hidden: true, Args: cobra.ExactArgs(2), RunE: func(cmd *cobra.Command, args []string) error {
-		s, err := enter(cmd.Context(), args[0], args[1], again, restart, cmd.OutOrStdout())
-		if err != nil {
-			return err
-		}
-		s.showPicture()
-		s.showStep()
-		s.out.Printf("\n")
-		return s.Lab.Exec(s.steps()[min(s.Step, len(s.steps())-1)].Shell, shell())
-	}}
+	cmd := &cobra.Command{
+		Use:    enterName + " PROGRESS LESSON",
+		Hidden: true,
+		Args:   cobra.ExactArgs(2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			s, err := enter(cmd.Context(), args[0], args[1], again, restart, cmd.OutOrStdout())
+			if err != nil {
+				return err
+			}
+			s.showPicture()
+			s.showStep()
+			s.out.Printf("\n")
+			return s.Lab.Exec(s.steps()[min(s.Step, len(s.steps())-1)].Shell, shell())
+		},
+	}
 	cmd.Flags().BoolVar(&again, "again", false, "the student has read the introduction")
 	cmd.Flags().BoolVar(&restart, "restart", false, "begin at the first step")
 	return cmd
@@ -179,16 +184,19 @@ func enter(ctx context.Context, file, id string, again, restart bool, out io.Wri
 		r.Step = 0
 		text.say("You have finished this lesson before. It starts over.")
 	case r.Step > 0 && !again:
-		text.say("Welcome back. The hosts are new, and the steps that you have passed are done for you. `reset --all` starts the lesson over.")
+		text.say("Welcome back. The hosts are new, and the steps that you have passed are done for you. " +
+			"`reset --all` starts the lesson over.")
 	}
 	s, err := startSession(ctx, file, l, r, r.Step, out)
 	if err != nil && r.Step > 0 {
-		return nil, fmt.Errorf("step %d does not start: %w\n`overlayctl learn --restart %s` begins at step 1", r.Step+1, err, printable.Shell(id))
+		return nil, fmt.Errorf("step %d does not start: %w\n`overlayctl learn --restart %s` begins at step 1",
+			r.Step+1, err, printable.Shell(id))
 	}
 	if err != nil {
 		return nil, err
 	}
 	sc := s.Lab.Scenario()
-	variables := fmt.Sprintf("HISTFILE=%s\nplaces='%s'\n", printable.Shell(filepath.Join(filepath.Dir(file), "history")), strings.Join(lesson.Places(&sc), " "))
+	history := filepath.Join(filepath.Dir(file), "history")
+	variables := fmt.Sprintf("HISTFILE=%s\nplaces='%s'\n", printable.Shell(history), strings.Join(lesson.Places(&sc), " "))
 	return s, os.WriteFile(rcFile, []byte(variables+bashrc), 0o644)
 }

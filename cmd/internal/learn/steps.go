@@ -166,10 +166,12 @@ func passesAlready(ctx context.Context, s *session) bool {
 		return false
 	}
 	var results []scene.Result
-	if failed, err := s.Check(ctx, s.Step, s.record.Attempt, func(r scene.Result) { results = append(results, r) }); failed >= 0 || err != nil {
+	failed, err := s.Check(ctx, s.Step, s.record.Attempt, func(r scene.Result) { results = append(results, r) })
+	if failed >= 0 || err != nil {
 		return false
 	}
-	s.say(fmt.Sprintf("# Step %d of %d: %s\n\n%s\n\n**Your program does this already.**", s.Step+1, len(s.steps()), st.Title, strings.TrimSpace(st.Ask)))
+	s.say(fmt.Sprintf("# Step %d of %d: %s\n\n%s\n\n**Your program does this already.**",
+		s.Step+1, len(s.steps()), st.Title, strings.TrimSpace(st.Ask)))
 	for _, r := range results {
 		showResult(s.out, r)
 	}
@@ -177,16 +179,21 @@ func passesAlready(ctx context.Context, s *session) bool {
 }
 
 func answerCommand() *cobra.Command {
-	return &cobra.Command{Use: "answer VALUE", Short: "answer the step's question", DisableFlagParsing: true, RunE: func(cmd *cobra.Command, args []string) error {
-		given := strings.Join(args, " ")
-		switch {
-		case given == "--help" || given == "-h":
-			return cmd.Help()
-		case inScript():
-			return writeJSON(attemptFile, scene.Attempt{Answer: given})
-		}
-		return withSession(cmd, func(s *session) error { return answer(cmd.Context(), s, given) })
-	}}
+	return &cobra.Command{
+		Use:                "answer VALUE",
+		Short:              "answer the step's question",
+		DisableFlagParsing: true,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			given := strings.Join(args, " ")
+			switch {
+			case given == "--help" || given == "-h":
+				return cmd.Help()
+			case inScript():
+				return writeJSON(attemptFile, scene.Attempt{Answer: given})
+			}
+			return withSession(cmd, func(s *session) error { return answer(cmd.Context(), s, given) })
+		},
+	}
 }
 
 func answer(ctx context.Context, s *session, given string) error {
@@ -303,7 +310,8 @@ func nextCommand() *cobra.Command {
 		next, ok := following(s.Scene.Lesson)
 		switch {
 		case !s.finished() && !skip:
-			return fmt.Errorf("you are at step %d of %d, and go on by passing it. `next --skip` leaves for the next lesson", s.Step+1, len(s.steps()))
+			return fmt.Errorf("you are at step %d of %d, and go on by passing it. `next --skip` leaves for the next lesson",
+				s.Step+1, len(s.steps()))
 		case !ok:
 			return errors.New("no lesson follows this one: `overlayctl learn` lists them all, and `exit` leaves")
 		}

@@ -46,20 +46,25 @@ func trialsOf(l *lesson.Lesson, seed string) []trial {
 
 // trialCommand runs a trial in its space.
 func trialCommand() *cobra.Command {
-	return &cobra.Command{Use: trialName + " JSON", Hidden: true, Args: cobra.ExactArgs(1), RunE: func(cmd *cobra.Command, args []string) error {
-		var t trial
-		if err := json.Unmarshal([]byte(args[0]), &t); err != nil {
-			return err
-		}
-		return t.run(cmd.Context(), func(step int, text string, err error) error {
-			if err == nil {
-				cmd.Printf("  ok      step %d: %s\n", step+1, text)
-				return nil
+	return &cobra.Command{
+		Use:    trialName + " JSON",
+		Hidden: true,
+		Args:   cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var t trial
+			if err := json.Unmarshal([]byte(args[0]), &t); err != nil {
+				return err
 			}
-			cmd.Printf("  FAILED  step %d: %s\n", step+1, strings.ReplaceAll(strings.TrimSpace(err.Error()), "\n", "\n          "))
-			return errReported
-		})
-	}}
+			return t.run(cmd.Context(), func(step int, text string, err error) error {
+				if err == nil {
+					cmd.Printf("  ok      step %d: %s\n", step+1, text)
+					return nil
+				}
+				cmd.Printf("  FAILED  step %d: %s\n", step+1, strings.ReplaceAll(strings.TrimSpace(err.Error()), "\n", "\n          "))
+				return errReported
+			})
+		},
+	}
 }
 
 func (t trial) run(ctx context.Context, report func(step int, text string, err error) error) error {

@@ -20,7 +20,12 @@ const wireRecorder = "wire"
 func wireCommand() *cobra.Command {
 	return wire.Command(func() (wire.Session, error) {
 		l, err := scene.OpenLab() // released when the process ends
-		return wire.Session{Lab: l, Dir: recordDir(wireRecorder), RouterClosed: closed(testbed.RouterName), Color: page.New(os.Stdout).Coloured()}, err
+		return wire.Session{
+			Lab:          l,
+			Dir:          recordDir(wireRecorder),
+			RouterClosed: closed(testbed.RouterName),
+			Color:        page.New(os.Stdout).Coloured(),
+		}, err
 	})
 }
 

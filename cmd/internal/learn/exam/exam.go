@@ -44,7 +44,8 @@ func New(seed string, faults int) (Exam, error) {
 	case IsTicket(seed):
 		return Exam{Ticket: seed, Faults: faults}, nil
 	case strings.HasPrefix(strings.ToLower(strings.TrimSpace(seed)), "ticket-"):
-		return Exam{}, fmt.Errorf("--seed %s: a ticket has 12 of the characters 0-9 and a-f after the hyphen: copy it again", printable.Quote(seed))
+		return Exam{}, fmt.Errorf("--seed %s: a ticket has 12 of the characters 0-9 and a-f after the hyphen: copy it again",
+			printable.Quote(seed))
 	}
 	return Exam{Ticket: fmt.Sprintf("ticket-%.6x", sha256.Sum256([]byte(norm.NFC.String(seed)))), Faults: faults}, nil
 }
@@ -86,7 +87,9 @@ func (e Exam) pick(what string, first, last int64) int64 {
 
 // shuffled returns the words in a drawn order.
 func (e Exam) shuffled(words ...string) []string {
-	return slices.SortedStableFunc(slices.Values(words), func(a, b string) int { return cmp.Compare(e.pick(a, 0, 1<<60), e.pick(b, 0, 1<<60)) })
+	return slices.SortedStableFunc(slices.Values(words), func(a, b string) int {
+		return cmp.Compare(e.pick(a, 0, 1<<60), e.pick(b, 0, 1<<60))
+	})
 }
 
 func names(faults []fault) []string {

@@ -84,9 +84,12 @@ func (r *Results) writeCSV(w io.Writer) error {
 		add("named", strings.Join(s.Named, " "))
 		add("status", s.Status)
 		for _, o := range s.Checks {
-			if o.Rule {
-				grade(o.Name+" rule", map[bool]string{true: "passed", false: "not passed"}[o.OK])
-			} else {
+			switch {
+			case o.Rule && o.OK:
+				grade(o.Name+" rule", "passed")
+			case o.Rule:
+				grade(o.Name+" rule", "not passed")
+			default:
 				grade(o.Name+" points", o.Points)
 			}
 			add(o.Name+" expected", o.Expected)

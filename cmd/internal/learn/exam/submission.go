@@ -53,10 +53,13 @@ func (e Exam) WriteTemplates(dir string) error {
 	head := stamp + e.Command() + "\n"
 	err := os.MkdirAll(dir, 0o700)
 	for name, text := range map[string]string{
-		diagnosisFile: head + fmt.Sprintf("# Write one line for each fault. Begin it with one of these names, without the #. Then say where the fault\n"+
-			"# is and how you found it. Your exam has %d of them. Each name beyond that number cancels a right one.\n#\n%s\n", e.Faults, choices),
-		scriptFile: "#!/bin/bash\n" + head + fmt.Sprintf("# bash runs this on h1, for at most %v. Reach the other hosts as in the shell: on h2 ip link\n"+
-			"# It sees none of your files, and its background processes end with it.\n\n", scriptLimit),
+		diagnosisFile: head + fmt.Sprintf(
+			"# Write one line for each fault. Begin it with one of these names, without the #. Then say where the fault\n"+
+				"# is and how you found it. Your exam has %d of them. Each name beyond that number cancels a right one.\n#\n%s\n",
+			e.Faults, choices),
+		scriptFile: "#!/bin/bash\n" + head + fmt.Sprintf(
+			"# bash runs this on h1, for at most %v. Reach the other hosts as in the shell: on h2 ip link\n"+
+				"# It sees none of your files, and its background processes end with it.\n\n", scriptLimit),
 	} {
 		err = cmp.Or(err, create(filepath.Join(dir, name), text))
 	}
@@ -103,7 +106,8 @@ func (e Exam) ReadClass(dir string) ([]Submission, error) {
 	}
 	for i, s := range all {
 		if same := authors[commands(s.Script)]; len(same) > 1 && commands(s.Script) != "" {
-			all[i].Notes = append(s.Notes, printable.Shorten(fmt.Sprintf("%s has the same commands for %s", scriptFile, strings.Join(same, ", "))))
+			note := fmt.Sprintf("%s has the same commands for %s", scriptFile, strings.Join(same, ", "))
+			all[i].Notes = append(s.Notes, printable.Shorten(note))
 		}
 	}
 	return all, nil

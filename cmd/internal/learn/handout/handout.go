@@ -67,7 +67,9 @@ func New(o *lesson.Outline, solutions bool) *Handout {
 
 func (h *Handout) hasValues() bool {
 	return slices.ContainsFunc(h.sections, func(s section) bool {
-		return slices.ContainsFunc(s.blocks, func(b block) bool { return slices.ContainsFunc(b.spans, func(s span) bool { return s.value }) })
+		return slices.ContainsFunc(s.blocks, func(b block) bool {
+			return slices.ContainsFunc(b.spans, func(s span) bool { return s.value })
+		})
 	})
 }
 
@@ -84,7 +86,8 @@ func howToStart(o *lesson.Outline, solutions bool) string {
 		id = "./" + id
 	}
 	text := "## How to start\n\n    overlayctl learn " + printable.Shell(id) + "\n\n" +
-		"This builds the hosts on your machine and opens a shell. `map` draws the hosts with their addresses, and `on HOST COMMAND` runs a " +
+		"This builds the hosts on your machine and opens a shell. " +
+		"`map` draws the hosts with their addresses, and `on HOST COMMAND` runs a " +
 		"command on another host. `answer VALUE` answers a question, and `check` tests your work. `hint` helps, and `reset` undoes your " +
 		"changes in the current step.\n\n"
 	if solutions && len(o.Values) > 0 {

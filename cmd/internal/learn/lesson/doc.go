@@ -3,7 +3,7 @@
 //   - source.go: where a lesson's files come from
 //   - draw.go: the values that are drawn for each student, and their substitution
 //   - lesson.go: the format
-//   - validate.go: mistakes, each with file, line and remedy
+//   - validate.go: mistakes, each with file, line and fix
 //   - answer.go: comparing answers
 //   - outline.go: the text without drawn values, for a handout
 //

@@ -66,7 +66,8 @@ func (l *Lesson) complete(i int, at position) error {
 	first, _ := l.Scene(i)
 	sc := l.Scenarios[l.Steps[first].Scenario]
 	s.Shell = cmp.Or(s.Shell, l.Steps[first].Shell, sc.Hosts[0].Name)
-	tasks := slices.DeleteFunc([]bool{len(s.Answer) > 0, s.AnswerFrom.Text != "", s.Remember != "", len(s.Checks) > 0}, func(set bool) bool { return !set })
+	present := []bool{len(s.Answer) > 0, s.AnswerFrom.Text != "", s.Remember != "", len(s.Checks) > 0}
+	tasks := slices.DeleteFunc(present, func(set bool) bool { return !set })
 	switch {
 	case s.Title == "" || s.Ask == "":
 		return at.fault("", "give the step a title, and its text under ask")

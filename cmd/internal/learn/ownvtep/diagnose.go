@@ -104,7 +104,8 @@ func (t *trial) compare(ctx context.Context, payload, frame []byte) string {
 	if want == nil {
 		return ""
 	}
-	return fmt.Sprintf("Your UDP payload, and what the kernel on %s sends for the same frame:\n\n%s", t.kernel.Name(), wire.Compare(payload, want))
+	return fmt.Sprintf("Your UDP payload, and what the kernel on %s sends for the same frame:\n\n%s",
+		t.kernel.Name(), wire.Compare(payload, want))
 }
 
 func (t *trial) describePort(d datagram) string {
@@ -198,7 +199,10 @@ func compareFrames(got, want []byte) string {
 	from := wrong / hexRow * hexRow
 	row := func(b []byte) []byte { return b[from:min(from+hexRow, len(b))] }
 	return fmt.Sprintf("From offset %d of the frame:\n  %-24s% x\n  %-24s% x\n  %*s^^ first wrong byte",
-		from, fmt.Sprintf("sent (%d bytes)", len(want)), row(want), fmt.Sprintf("you wrote (%d bytes)", len(got)), row(got), 24+3*(wrong-from), "")
+		from,
+		fmt.Sprintf("sent (%d bytes)", len(want)), row(want),
+		fmt.Sprintf("you wrote (%d bytes)", len(got)), row(got),
+		24+3*(wrong-from), "")
 }
 
 // showArrival shows the start of the datagram that the program was given.
@@ -207,5 +211,6 @@ func showArrival(f fate) string {
 		return ""
 	}
 	d := f.arrived[0]
-	return fmt.Sprintf("The UDP payload from %v had %d bytes and began with:\n  % x", d.from, d.size, d.payload[:min(len(d.payload), header.VXLANLen+header.EthernetLen)])
+	start := d.payload[:min(len(d.payload), header.VXLANLen+header.EthernetLen)]
+	return fmt.Sprintf("The UDP payload from %v had %d bytes and began with:\n  % x", d.from, d.size, start)
 }

@@ -115,7 +115,11 @@ func (s *site) peers() []*peer { return []*peer{s.kernel, s.overlayd} }
 
 // environment returns the program's variables.
 func (s *site) environment() []string {
-	return []string{"TAP=" + tapName, fmt.Sprintf("VNI=%d", uint32(s.vni)), fmt.Sprintf("PEERS=%v %v", s.kernel.underlay, s.overlayd.underlay)}
+	return []string{
+		"TAP=" + tapName,
+		fmt.Sprintf("VNI=%d", uint32(s.vni)),
+		fmt.Sprintf("PEERS=%v %v", s.kernel.underlay, s.overlayd.underlay),
+	}
 }
 
 // vacant reports whatever else on the host would do the program's work, or take its port.
@@ -287,7 +291,8 @@ func (i injector) close() { unix.Close(int(i)) }
 // sendRaw sends any UDP payload from a peer's address to the program's port.
 func (s *site) sendRaw(from *peer, payload []byte) error {
 	err := from.Do(func() error {
-		conn, err := net.DialUDP("udp4", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(s.host.Spec().Address(testbed.IPv4), header.VXLANPort)))
+		remote := netip.AddrPortFrom(s.host.Spec().Address(testbed.IPv4), header.VXLANPort)
+		conn, err := net.DialUDP("udp4", nil, net.UDPAddrFromAddrPort(remote))
 		if err != nil {
 			return err
 		}

@@ -32,7 +32,8 @@ func writeSkeleton(dir, language string, solved bool) (string, error) {
 	case "c":
 		extension, command = ".c", "cc -Wall -Wextra -o %[1]s %[1]s.c && %[2]s ./%[1]s"
 	default:
-		return "", fmt.Errorf("there is no skeleton in %s: choose python, go or c, or start from an empty file in any language", printable.Quote(language))
+		return "", fmt.Errorf("there is no skeleton in %s: choose python, go or c, or start from an empty file in any language",
+			printable.Quote(language))
 	}
 	text, err := programs.ReadFile("_programs/" + folder + "/vtep" + extension)
 	if err != nil {

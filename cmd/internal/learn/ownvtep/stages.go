@@ -33,8 +33,12 @@ type stage struct {
 func stages() []stage {
 	return []stage{
 		{"encapsulate", "frames from the TAP to reach the first peer in VXLAN", encapsulateFrames, nil},
-		{"decapsulate", "frames to reach the TAP, and the kernel peer to answer a ping", decapsulateFrames, func(t *trial) error { return ping(t, t.kernel) }},
-		{"flood", "broadcasts to reach both peers, and overlayd to answer a ping", floodFrames, func(t *trial) error { return ping(t, t.overlayd) }},
+		{"decapsulate", "frames to reach the TAP, and the kernel peer to answer a ping", decapsulateFrames, func(t *trial) error {
+			return ping(t, t.kernel)
+		}},
+		{"flood", "broadcasts to reach both peers, and overlayd to answer a ping", floodFrames, func(t *trial) error {
+			return ping(t, t.overlayd)
+		}},
 		{"learn", "frames for a known station to go to its peer alone", learnFrames, nil},
 		{"survive", "every bad datagram to be dropped", surviveFrames, nil},
 		{"move", "frames to follow a station that moves, and TCP to arrive intact", moveFrames, transfer},
@@ -94,7 +98,8 @@ func floodFrames(t *trial) error {
 // announce sends a frame from a station behind a peer. The flush gives a program that learns after forwarding time to
 // do so.
 func announce(t *trial, station byte, at *peer, dst addr.MAC) error {
-	if err := t.send(test{what: "a frame of the station " + t.station(station).String(), from: at}, dst, t.station(station), smallFrame); err != nil {
+	what := "a frame of the station " + t.station(station).String()
+	if err := t.send(test{what: what, from: at}, dst, t.station(station), smallFrame); err != nil {
 		return err
 	}
 	return t.flush()
@@ -190,8 +195,11 @@ func ping(t *trial, p *peer) error {
 			return nil
 		}
 	}
-	return &failure{expected: fmt.Sprintf("%s to answer a ping to %v", p.Name(), p.overlay), saw: "no reply, though the test's own frames passed",
-		detail: "A VTEP carries every frame unchanged, ARP and IP included. Run your program with `vtep`, ping, and watch with tcpdump."}
+	return &failure{
+		expected: fmt.Sprintf("%s to answer a ping to %v", p.Name(), p.overlay),
+		saw:      "no reply, though the test's own frames passed",
+		detail:   "A VTEP carries every frame unchanged, ARP and IP included. Run your program with `vtep`, ping, and watch with tcpdump.",
+	}
 }
 
 func transfer(t *trial) error {
@@ -202,8 +210,11 @@ func transfer(t *trial) error {
 		if err == nil {
 			continue
 		}
-		f := &failure{expected: fmt.Sprintf("%d bytes of TCP to %s and as many back, with the same SHA-256 at both ends", tcpBytes, p.Name()),
-			saw: fmt.Sprintf("%d bytes arrive there and %d here", r.Forward.Bytes, r.Reverse.Bytes), detail: err.Error()}
+		f := &failure{
+			expected: fmt.Sprintf("%d bytes of TCP to %s and as many back, with the same SHA-256 at both ends", tcpBytes, p.Name()),
+			saw:      fmt.Sprintf("%d bytes arrive there and %d here", r.Forward.Bytes, r.Reverse.Bytes),
+			detail:   err.Error(),
+		}
 		if errors.Is(err, load.ErrMismatch) {
 			f.saw = "other bytes arrive than were sent"
 		}

@@ -71,7 +71,8 @@ func (s *Scene) script(ctx context.Context, script lesson.Script) (Result, error
 	out, err := s.bash(ctx, script, Teacher, "")
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) || strings.Contains(out, script.File+": line ") { // bash itself complains
-		return Result{}, fmt.Errorf("%s: the check at line %d does not work: fix its script:\n%s", s.Lesson.Where(script.File), script.Line, cmp.Or(out, fmt.Sprint(err)))
+		return Result{}, fmt.Errorf("%s: the check at line %d does not work: fix its script:\n%s",
+			s.Lesson.Where(script.File), script.Line, cmp.Or(out, fmt.Sprint(err)))
 	}
 	saw, detail, _ := strings.Cut(out, "\n")
 	if err != nil {

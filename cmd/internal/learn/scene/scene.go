@@ -56,7 +56,12 @@ func Prepare(l *lesson.Lesson, commands []string) error {
 	if err := findPrograms(l); err != nil {
 		return err
 	}
-	err = cmp.Or(os.MkdirAll(BinDir, 0o755), os.Mkdir(WorkDir, 0o755), l.Copy(FilesDir), os.WriteFile(BinDir+"/fault", []byte(faults.Script()), 0o755))
+	err = cmp.Or(
+		os.MkdirAll(BinDir, 0o755),
+		os.Mkdir(WorkDir, 0o755),
+		l.Copy(FilesDir),
+		os.WriteFile(BinDir+"/fault", []byte(faults.Script()), 0o755),
+	)
 	for _, name := range append(commands, "overlayctl") {
 		err = cmp.Or(err, os.Symlink(self, filepath.Join(BinDir, name)))
 	}
@@ -84,7 +89,15 @@ func Build(ctx context.Context, l *lesson.Lesson, step int, commands []string) (
 
 // findPrograms reports all missing programs at once, before the student meets the first.
 func findPrograms(l *lesson.Lesson) error {
-	packages := map[string]string{"ip": "iproute2", "bridge": "iproute2", "ss": "iproute2", "nstat": "iproute2", "ping": "iputils-ping", "nft": "nftables", "unshare": "util-linux"}
+	packages := map[string]string{
+		"ip":      "iproute2",
+		"bridge":  "iproute2",
+		"ss":      "iproute2",
+		"nstat":   "iproute2",
+		"ping":    "iputils-ping",
+		"nft":     "nftables",
+		"unshare": "util-linux",
+	}
 	var missing, install []string
 	for _, name := range append([]string{"bash", "ip", "ping", "tcpdump", "nft"}, l.Needs...) {
 		if _, err := exec.LookPath(name); err != nil {

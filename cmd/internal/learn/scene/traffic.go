@@ -35,9 +35,9 @@ func (s *Scene) traffic(ctx context.Context, t lesson.Traffic, fails bool, send 
 		return Result{}, err
 	}
 	for _, n := range s.Lab.Scenario().Networks {
-		for _, station := range s.Lab.Stations(n.Name) {
-			if station.Name() == t.To && !t.Address.IsValid() {
-				t.Address = station.Addrs[0]
+		for _, endpoint := range s.Lab.Stations(n.Name) {
+			if endpoint.Name() == t.To && !t.Address.IsValid() {
+				t.Address = endpoint.Addrs[0]
 			}
 		}
 	}
@@ -100,14 +100,24 @@ func tcp(ctx context.Context, f flow) Result {
 	r := Result{Expected: fmt.Sprintf("%d bytes of TCP each way between %s and %s (%v)", f.Bytes, f.From, f.To, f.Address)}
 	// One direction after the other: the acknowledgements of a working one must not queue behind a stalled one.
 	for _, direction := range []load.Direction{load.Forward, load.Reverse} {
-		got, err := load.TCP(ctx, load.TCPConfig{From: f.from, To: f.to, Address: f.Address, Direction: direction, Bytes: f.Bytes, Verify: true, Translated: true, Stall: stall})
+		got, err := load.TCP(ctx, load.TCPConfig{
+			From:       f.from,
+			To:         f.to,
+			Address:    f.Address,
+			Direction:  direction,
+			Bytes:      f.Bytes,
+			Verify:     true,
+			Translated: true,
+			Stall:      stall,
+		})
 		receiver := []string{f.To, f.From}[direction]
 		var timeout net.Error
 		switch {
 		case err == nil:
 			continue
 		case errors.Is(err, load.ErrStalled):
-			r.Saw = fmt.Sprintf("a connection, %d bytes at %s, and then nothing for %v", got.Forward.Bytes+got.Reverse.Bytes, receiver, stall)
+			r.Saw = fmt.Sprintf("a connection, %d bytes at %s, and then nothing for %v",
+				got.Forward.Bytes+got.Reverse.Bytes, receiver, stall)
 		case errors.Is(err, load.ErrMismatch):
 			r.Saw = "damaged data at " + receiver
 		case errors.As(err, &timeout) && timeout.Timeout():
@@ -122,9 +132,14 @@ func tcp(ctx context.Context, f flow) Result {
 }
 
 func udp(ctx context.Context, f flow) Result {
-	r := Result{Expected: fmt.Sprintf("that a UDP packet of %d bytes from %s reaches %s (%v)", f.Size, f.From, f.To, f.Address), Saw: "none arrive"}
+	r := Result{
+		Expected: fmt.Sprintf("that a UDP packet of %d bytes from %s reaches %s (%v)", f.Size, f.From, f.To, f.Address),
+		Saw:      "none arrive",
+	}
 	for range tries {
-		got, err := load.UDP(ctx, load.UDPConfig{From: f.from, To: f.to, Address: f.Address, Size: f.payload(), Count: 3, Rate: 100, Drain: tryWait})
+		got, err := load.UDP(ctx, load.UDPConfig{
+			From: f.from, To: f.to, Address: f.Address, Size: f.payload(), Count: 3, Rate: 100, Drain: tryWait,
+		})
 		if got.Received > 0 {
 			r.OK, r.Saw = true, "it arrive"
 			break

@@ -61,7 +61,8 @@ func compile(ctx context.Context, filter string) (*bpf.VM, error) {
 	cmd.Stderr = &errs
 	out, err := cmd.Output()
 	if err != nil {
-		return nil, fmt.Errorf("the filter %q is wrong (%s): see pcap-filter(7)", filter, cmp.Or(strings.TrimSpace(errs.String()), err.Error()))
+		reason := cmp.Or(strings.TrimSpace(errs.String()), err.Error())
+		return nil, fmt.Errorf("the filter %q is wrong (%s): see pcap-filter(7)", filter, reason)
 	}
 	var program []bpf.Instruction
 	for line := range strings.Lines(string(out)) {

@@ -16,8 +16,12 @@ type fact struct {
 var facts = []fact{
 	{"leader", "the node that a majority of the voters follows", ofLeader(func(l view, _ []view) string { return l.host })},
 	{"term", "the term of that leader", ofLeader(func(l view, _ []view) string { return strconv.FormatUint(l.Raft.Term, 10) })},
-	{"voters", "the managers that have a vote, running or not", ofLeader(func(l view, _ []view) string { return strings.Join(l.Raft.Voters, " ") })},
-	{"followers", "the voters that follow the leader", ofLeader(func(l view, all []view) string { return strings.Join(followers(l, all), " ") })},
+	{"voters", "the managers that have a vote, running or not", ofLeader(func(l view, _ []view) string {
+		return strings.Join(l.Raft.Voters, " ")
+	})},
+	{"followers", "the voters that follow the leader", ofLeader(func(l view, all []view) string {
+		return strings.Join(followers(l, all), " ")
+	})},
 	{"candidates", "the managers that stand for election now", hosts(func(v view) bool { return v.GetRaft().GetRole() == roleCandidate })},
 	{"down", "the hosts whose daemon does not run", hosts(func(v view) bool { return v.status == down })},
 	{"stopped-leader", "the last leader whose daemon stopped", func(h *history, _ []view) (string, error) {
@@ -28,15 +32,18 @@ var facts = []fact{
 		return h.Changes[i].Host, nil
 	}},
 	{"first-suspicion", "the node that was first to suspect another after that", first(func(c change) string { return c.Host }, suspicion)},
-	{"first-candidate", "the node that was first to stand for election after that", first(func(c change) string { return c.Host }, candidacy)},
-	{"first-part", "gossip or raft, whichever of these two came first", first(func(c change) string { return c.Part }, suspicion, candidacy)},
+	{"first-candidate", "the node that was first to stand for election after that",
+		first(func(c change) string { return c.Host }, candidacy)},
+	{"first-part", "gossip or raft, whichever of these two came first",
+		first(func(c change) string { return c.Part }, suspicion, candidacy)},
 }
 
 // followers returns the other voters that follow a leader in its term.
 func followers(leader view, views []view) (out []string) {
 	for _, v := range views {
 		r := v.GetRaft()
-		if r.GetRole() == roleFollower && r.LeaderId == leader.NodeId && r.Term == leader.Raft.Term && slices.Contains(leader.Raft.Voters, v.Node) {
+		follows := r.GetRole() == roleFollower && r.LeaderId == leader.NodeId && r.Term == leader.Raft.Term
+		if follows && slices.Contains(leader.Raft.Voters, v.Node) {
 			out = append(out, v.host)
 		}
 	}

@@ -68,7 +68,8 @@ func table(views []view) string {
 			role, gossip = cmp.Or(v.GetRaft().GetRole(), "worker"), beliefs(v)
 		}
 		if r := v.GetRaft(); r != nil && r.Role != roleStopped {
-			raft = fmt.Sprintf("%d\t%s\t%d\t%d\t%d", r.Term, printable.Line(cmp.Or(r.Leader, "none")), r.LastIndex, r.CommitIndex, r.AppliedIndex)
+			leader := printable.Line(cmp.Or(r.Leader, "none"))
+			raft = fmt.Sprintf("%d\t%s\t%d\t%d\t%d", r.Term, leader, r.LastIndex, r.CommitIndex, r.AppliedIndex)
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", v.host, printable.Line(role), raft, printable.Line(gossip))
 	}

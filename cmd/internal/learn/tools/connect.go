@@ -48,7 +48,8 @@ func Connect() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "connect HOST:PORT",
 		Short: "open many TCP connections, and count slow ones and repeated SYNs",
-		Long: "connect opens TCP connections, a millisecond apart, and keeps them until each has opened or failed. It then prints how many\n" +
+		Long: "connect opens TCP connections, a millisecond apart, and keeps them until each has opened or failed. " +
+			"It then prints how many\n" +
 			"opened, how many of those took over half a second, and how many SYNs they repeated. The exit code is 1 if one failed.",
 		Example: "  connect -n 200 h2:80\n  connect -n 50 --hold h2:80 &",
 		Args:    cobra.ExactArgs(1),
@@ -64,7 +65,8 @@ func Connect() *cobra.Command {
 		},
 	}
 	cmd.Flags().IntVarP(&c.count, "count", "n", 1, fmt.Sprintf("`number` of connections, up to %d", maxConnections))
-	cmd.Flags().Uint16Var(&c.firstPort, "source-port", 0, "source `port` of the first connection; the others count up (default: the kernel chooses)")
+	cmd.Flags().Uint16Var(&c.firstPort, "source-port", 0,
+		"source `port` of the first connection; the others count up (default: the kernel chooses)")
 	cmd.Flags().DurationVar(&c.timeout, "timeout", 3*time.Second, "time limit for opening a connection")
 	cmd.Flags().BoolVar(&c.hold, "hold", false, "keep the connections alive until interrupted, and replace those that fail")
 	return cmd
@@ -75,7 +77,8 @@ func (c *client) validate() error {
 	case c.count < 1 || c.count > maxConnections:
 		return fmt.Errorf("--count %d: give a number from 1 to %d", c.count, maxConnections)
 	case int(c.firstPort)+c.count-1 > math.MaxUint16:
-		return fmt.Errorf("--source-port %d: %d connections would need ports above %d; give a lower one", c.firstPort, c.count, math.MaxUint16)
+		return fmt.Errorf("--source-port %d: %d connections would need ports above %d; give a lower one",
+			c.firstPort, c.count, math.MaxUint16)
 	case c.timeout <= 0:
 		return fmt.Errorf("--timeout %v: give a positive time, such as 3s", c.timeout)
 	}

@@ -102,7 +102,8 @@ func (r *request) parse(args []string) error {
 // run returns the text for the terminal.
 func (r *request) run(ctx context.Context, s Session) (string, error) {
 	if r.html && s.RouterClosed {
-		return "", errors.New("the page would show the inside of the router, which is closed in this step: use `wire` without --html until it opens")
+		return "", errors.New("the page would show the inside of the router, which is closed in this step: " +
+			"use `wire` without --html until it opens")
 	}
 	recorded, err := Recorded(ctx, s.Dir)
 	if err != nil {

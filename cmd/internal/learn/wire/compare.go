@@ -26,43 +26,62 @@ func Compare(got, want []byte) string {
 	reference, wrong := DissectVXLAN(want), FirstDifference(got, want)
 	headers := reference.Headers
 	if extra := len(got) - len(want); extra > 0 {
-		headers = append(headers, Header{Name: "behind the end", Offset: len(want), Len: extra, Fields: []Field{{Offset: len(want), Len: extra}}})
+		fields := []Field{{Offset: len(want), Len: extra}}
+		headers = append(headers, Header{Name: "behind the end", Offset: len(want), Len: extra, Fields: fields})
 	}
-	var b strings.Builder
-	line := func(format string, args ...any) {
-		b.WriteString(strings.TrimRight(fmt.Sprintf(format, args...), " ") + "\n")
-	}
-	line("%6s  %-18s  %-23s   %s", "offset", "field", "yours: "+plural(len(got), "byte"), "the kernel's: "+plural(len(want), "byte"))
+	c := comparison{got: got, want: want, wrong: wrong}
+	c.line("%6s  %-18s  %-23s   %s", "offset", "field", "yours: "+plural(len(got), "byte"), "the kernel's: "+plural(len(want), "byte"))
+	const alwaysShown = 2 // the VXLAN header and the inner Ethernet header
 	for i, h := range headers {
-		if i >= 2 && (wrong < h.Offset || wrong >= h.Offset+h.Len) {
-			verdict := "the same"
-			if FirstDifference(window(got, h.Offset, h.Len), window(want, h.Offset, h.Len)) >= 0 {
-				verdict = "different"
-			}
-			line("%s (%s): %s", h.Name, plural(h.Len, "byte"), verdict)
+		hasWrongByte := h.Offset <= wrong && wrong < h.Offset+h.Len
+		if i >= alwaysShown && !hasWrongByte {
+			c.summarize(h)
 			continue
 		}
-		line("%s", h.Name)
+		c.line("%s", h.Name)
 		for _, f := range h.Fields {
-			name, skipped := f.Name, false
-			for at := f.Offset; at < f.Offset+f.Len; at += bytesPerRow {
-				n := min(bytesPerRow, f.Offset+f.Len-at)
-				if at >= f.Offset+2*bytesPerRow && (wrong < at-bytesPerRow || wrong >= at+2*bytesPerRow) {
-					if !skipped {
-						line("%6s", "...")
-					}
-					skipped = true
-					continue
-				}
-				line("%6d  %-18s  %s   %s", at, name, cells(got, at, n), cells(want, at, n))
-				if at <= wrong && wrong < at+n {
-					line("%*s%s", 28+3*(wrong-at), "", "^^ first wrong byte")
-				}
-				name, skipped = "", false
-			}
+			c.fieldRows(f)
 		}
 	}
-	return b.String() + "\n" + verdict(got, reference, wrong)
+	return c.String() + "\n" + verdict(got, reference, wrong)
+}
+
+// comparison renders two payloads side by side.
+type comparison struct {
+	textView
+	got, want []byte
+	wrong     int // the offset of the first difference; -1 = none
+}
+
+// summarize renders one line that says whether a header is the same on both sides.
+func (c *comparison) summarize(h Header) {
+	result := "the same"
+	if FirstDifference(window(c.got, h.Offset, h.Len), window(c.want, h.Offset, h.Len)) >= 0 {
+		result = "different"
+	}
+	c.line("%s (%s): %s", h.Name, plural(h.Len, "byte"), result)
+}
+
+// fieldRows renders the first two rows of a field, and the rows around the first wrong byte. An ellipsis replaces the others.
+func (c *comparison) fieldRows(f Field) {
+	name, skipped := f.Name, false
+	for at := f.Offset; at < f.Offset+f.Len; at += bytesPerRow {
+		nearStart := at < f.Offset+2*bytesPerRow
+		nearWrongByte := at-bytesPerRow <= c.wrong && c.wrong < at+2*bytesPerRow
+		if !nearStart && !nearWrongByte {
+			if !skipped {
+				c.line("%6s", "...")
+			}
+			skipped = true
+			continue
+		}
+		n := min(bytesPerRow, f.Offset+f.Len-at)
+		c.line("%6d  %-18s  %s   %s", at, name, cells(c.got, at, n), cells(c.want, at, n))
+		if at <= c.wrong && c.wrong < at+n {
+			c.line("%*s%s", 28+3*(c.wrong-at), "", "^^ first wrong byte")
+		}
+		name, skipped = "", false
+	}
 }
 
 // window returns as much of n bytes from offset as there is.
@@ -98,9 +117,11 @@ func verdict(got []byte, want Packet, wrong int) string {
 		place = "the " + h.Name
 	}
 	if wrong >= len(got) {
-		return wrap(fmt.Sprintf("Yours is %s too short: it ends before offset %d, in %s.", plural(len(want.Data)-wrong, "byte"), wrong, place), "")
+		missing := plural(len(want.Data)-wrong, "byte")
+		return wrap(fmt.Sprintf("Yours is %s too short: it ends before offset %d, in %s.", missing, wrong, place), "")
 	}
-	text := wrap(fmt.Sprintf("The first wrong byte is at offset %d, in %s: yours is %02x, the kernel's is %02x.", wrong, place, got[wrong], want.Data[wrong]), "")
+	text := wrap(fmt.Sprintf("The first wrong byte is at offset %d, in %s: yours is %02x, the kernel's is %02x.",
+		wrong, place, got[wrong], want.Data[wrong]), "")
 	if _, mine, _ := DissectVXLAN(got).At(wrong); mine.Name == f.Name && mine.Offset == f.Offset && f.Value != mine.Value && f.Value != "" {
 		text += wrap(fmt.Sprintf("Your field reads %q, the kernel's %q.", cmp.Or(mine.Value, "nothing"), f.Value), "")
 	}

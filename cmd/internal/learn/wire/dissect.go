@@ -150,7 +150,8 @@ func (d *dissector) ipv4() layer {
 	start, length := d.at, int(d.peek(0)&0x0f)*4
 	b := d.read(IPv4, spec{"version, length", 1, versionAndLength}, spec{"DSCP, ECN", 1, nil}, spec{"total length", 2, byteCount},
 		spec{"identification", 2, decimal}, spec{"flags, offset", 2, ipv4Fragment}, spec{"TTL", 1, decimal}, spec{"protocol", 1, protocol},
-		spec{"checksum", 2, nil}, spec{"source IP", 4, address}, spec{"destination IP", 4, address}, spec{"options", max(length-20, 0), nil})
+		spec{"checksum", 2, nil}, spec{"source IP", 4, address}, spec{"destination IP", 4, address},
+		spec{"options", max(length-20, 0), nil})
 	if b == nil {
 		return nil
 	}

@@ -57,13 +57,15 @@ func (p Packet) ip(inner bool) (ipPacket, bool) {
 func (p Packet) content() Header {
 	var last Header
 	for _, h := range p.Headers {
-		switch {
-		case h.Kind == Payload || h.Kind == Padding:
-		case h.Inner && (h.Kind == ARP || h.Kind == ICMP || h.Kind == ICMPv6 || h.Kind == TCP || h.Kind == UDP):
-			return h
-		default:
-			last = h
+		switch h.Kind {
+		case Payload, Padding:
+			continue
+		case ARP, ICMP, ICMPv6, TCP, UDP:
+			if h.Inner {
+				return h
+			}
 		}
+		last = h
 	}
 	return last
 }
@@ -143,8 +145,8 @@ func (p Packet) summary() string {
 		port := func(a netip.Addr, field string) netip.AddrPort {
 			return netip.AddrPortFrom(a, uint16(p.number(h, field)))
 		}
-		return strings.TrimSpace(fmt.Sprintf("%s %v > %v %s", h.Kind, port(ip.source, "source port"), port(ip.destination, "destination port"),
-			h.Field("length, flags").Value))
+		from, to := port(ip.source, "source port"), port(ip.destination, "destination port")
+		return strings.TrimSpace(fmt.Sprintf("%s %v > %v %s", h.Kind, from, to, h.Field("length, flags").Value))
 	case ip.later:
 		return fmt.Sprintf("%s fragment %s", ip.Kind, between)
 	case isIP:

@@ -105,7 +105,8 @@ func findReceiver(lab *testbed.Lab, d dissected) *testbed.Host {
 	}
 	outer, _ := d.ip(false)
 	for _, h := range lab.Hosts() {
-		if h.Spec().Floating.Addr == outer.destination || slices.ContainsFunc(h.Underlay(), func(p netip.Prefix) bool { return p.Addr() == outer.destination }) {
+		isDestination := func(p netip.Prefix) bool { return p.Addr() == outer.destination }
+		if h.Spec().Floating.Addr == outer.destination || slices.ContainsFunc(h.Underlay(), isDestination) {
 			return h
 		}
 	}
@@ -214,7 +215,8 @@ func surveyRouter(lab *testbed.Lab, d dissected, sender, receiver *testbed.Host)
 			return err
 		}
 		forward(m.forwarded, slices.Concat(target.Attrs().HardwareAddr, out.Attrs().HardwareAddr), from, to)
-		rules, err := rulesAt(nftables.ChainHookOutput, nftables.TableFamilyINet, nftables.TableFamilyIPv4, nftables.TableFamilyIPv6, nftables.TableFamilyBridge)
+		rules, err := rulesAt(nftables.ChainHookOutput,
+			nftables.TableFamilyINet, nftables.TableFamilyIPv4, nftables.TableFamilyIPv6, nftables.TableFamilyBridge)
 		m.DropsICMP = slices.ContainsFunc(rules, func(r *nftables.Rule) bool { return dropsTooBig(r, to.Is6()) })
 		if err == nil && lab.Scenario().Router.VPN && to.Is4() { // unless the student has removed its rules
 			rules, err = rulesAt(nftables.ChainHookEgress, nftables.TableFamilyNetdev)
@@ -273,7 +275,8 @@ func dropsTooBig(r *nftables.Rule, ipv6 bool) bool {
 			meta, _ := loaded.(*expr.Meta)
 			payload, _ := loaded.(*expr.Payload)
 			switch {
-			case meta != nil && meta.Key == expr.MetaKeyL4PROTO, payload != nil && payload.Base == expr.PayloadBaseNetworkHeader && payload.Offset == 9:
+			case meta != nil && meta.Key == expr.MetaKeyL4PROTO,
+				payload != nil && payload.Base == expr.PayloadBaseNetworkHeader && payload.Offset == 9:
 				isICMP = e.Op == expr.CmpOpEq && bytes.Equal(e.Data, []byte{protocol})
 			case payload != nil && payload.Base == expr.PayloadBaseTransportHeader && payload.Offset == 0:
 				isICMP = isICMP && (e.Op == expr.CmpOpEq) == bytes.HasPrefix(e.Data, []byte{tooBig})

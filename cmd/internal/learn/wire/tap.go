@@ -142,7 +142,8 @@ func (t *tap) open(devices []string) error {
 		return fmt.Errorf("open a packet socket: %w", err)
 	}
 	return errors.Join(
-		unix.SetsockoptSockFprog(t.fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(program)), Filter: &program[0]}),
+		unix.SetsockoptSockFprog(t.fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER,
+			&unix.SockFprog{Len: uint16(len(program)), Filter: &program[0]}),
 		unix.SetsockoptInt(t.fd, unix.SOL_SOCKET, unix.SO_RCVBUF, queueBytes),
 		unix.SetsockoptInt(t.fd, unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1),
 		unix.Bind(t.fd, at))

@@ -3,7 +3,6 @@ package wire
 import (
 	"fmt"
 	"net/netip"
-	"slices"
 	"strings"
 	"time"
 
@@ -55,7 +54,7 @@ func (v *textView) datagram(d dissected, batched bool, reply int) {
 		v.paragraph("overlayd has encrypted the VXLAN header and the whole inner frame. Only the receiving host can read them.")
 	}
 	v.line("")
-	v.way(d)
+	v.sightings(d)
 	v.line("")
 	switch {
 	case reply != 0:
@@ -81,15 +80,23 @@ func where(s *Sighting) string {
 
 // minor reports whether a field is left out unless all are asked for.
 func minor(h Header, f Field) bool {
-	return h.Problem == "" && h.Kind != VXLAN && (f.Name == "TTL" && h.Inner || slices.Contains([]string{
-		"version, length", "version, flow", "DSCP, ECN", "identification", "checksum", "options", "hardware type", "protocol type", "protocol",
-		"next header", "EtherType", "address lengths", "code", "identifier", "window", "urgent pointer", "acknowledgement", "length", "rest of header",
-	}, f.Name))
+	if h.Problem != "" || h.Kind == VXLAN {
+		return false
+	}
+	switch f.Name {
+	case "TTL":
+		return h.Inner
+	case "version, length", "version, flow", "DSCP, ECN", "identification", "checksum", "options",
+		"hardware type", "protocol type", "protocol", "next header", "EtherType", "address lengths",
+		"code", "identifier", "window", "urgent pointer", "acknowledgement", "length", "rest of header":
+		return true
+	}
+	return false
 }
 
 // headers draws each header as a box that encloses the following ones.
 func (v *textView) headers(p Packet) {
-	const perRow, maxDepth = 6, 9
+	const maxDepth = 9
 	depth := min(len(p.Headers), maxDepth)
 	bars := func(n int) (s string) {
 		for _, h := range p.Headers[:min(n, maxDepth)] {
@@ -104,27 +111,12 @@ func (v *textView) headers(p Packet) {
 		if h.Kind == Payload && (ip.fragment || len(p.Data) == snapLen) {
 			title = "data"
 		}
-		v.line("%6d %s%s", h.Offset, bars(min(i, maxDepth-1)), paint(v.color, tint(h), "┌"+strings.Repeat("─", max(depth-i-1, 0))+" "+title))
-		left := bars(i+1) + strings.Repeat(" ", max(depth-i-1, 0))
+		inner := max(depth-i-1, 0) // the number of boxes inside this one
+		v.line("%6d %s%s", h.Offset, bars(min(i, maxDepth-1)), paint(v.color, tint(h), "┌"+strings.Repeat("─", inner)+" "+title))
+		left := bars(i+1) + strings.Repeat(" ", inner)
 		for _, f := range h.Fields {
-			if !v.all && minor(h, f) {
-				continue
-			}
-			b, name, value := p.Bytes(f), f.Name, f.Value
-			room := columns - (7 + depth + 1 + 18 + 19)
-			for at := 0; at < len(b); at += perRow {
-				cut := min(len(value), room)
-				if len(b) > 3*perRow && value == "" {
-					value, cut = "...", 3
-				}
-				v.line("%6d %s %-16s  %-17s  %s", f.Offset+at, left, name, fmt.Sprintf("% x", window(b, at, perRow)), value[:cut])
-				name, value = "", value[cut:]
-				if len(b) > 3*perRow {
-					break
-				}
-			}
-			if value != "" {
-				v.line("%6s %s %37s%s", "", left, "", value)
+			if v.all || !minor(h, f) {
+				v.field(f, p.Bytes(f), left, depth)
 			}
 		}
 		if h.Problem != "" {
@@ -132,6 +124,27 @@ func (v *textView) headers(p Packet) {
 		}
 	}
 	v.line("%6s %s", "", strings.Repeat("┴", depth))
+}
+
+// field renders the bytes of a field beside its meaning. left has the borders of the boxes, and is depth columns wide.
+func (v *textView) field(f Field, b []byte, left string, depth int) {
+	const perRow = 6
+	name, value := f.Name, f.Value
+	if len(b) > 3*perRow { // a long field gets only its first row
+		b = b[:perRow]
+		if value == "" {
+			value = "..."
+		}
+	}
+	room := columns - (7 + depth + 1 + 18 + 19) // what the offset, the borders, the name and the bytes leave
+	for at := 0; at < len(b); at += perRow {
+		cut := min(len(value), room)
+		v.line("%6d %s %-16s  %-17s  %s", f.Offset+at, left, name, fmt.Sprintf("% x", window(b, at, perRow)), value[:cut])
+		name, value = "", value[cut:]
+	}
+	if value != "" {
+		v.line("%6s %s %37s%s", "", left, "", value)
+	}
 }
 
 // tint is the colour of a header: the underlay's, the tunnel's, or the overlay's.
@@ -145,8 +158,8 @@ func tint(h Header) string {
 	return cyan
 }
 
-// way lists the sightings, each with what has changed since the one before.
-func (v *textView) way(d dissected) {
+// sightings lists where a datagram was seen, and what had changed at each place.
+func (v *textView) sightings(d dissected) {
 	v.line("Its way:")
 	before := d.Packet
 	for i, s := range d.Way {
@@ -167,26 +180,35 @@ func (v *textView) way(d dissected) {
 		if len(notes) == 0 {
 			notes = []string{"unchanged"}
 		}
-		label := map[bool]string{true: "out of ", false: "into "}[s.Out] + s.Place
-		for _, note := range notes {
-			const indent = 22
-			for n, part := range strings.Split(strings.TrimSpace(wrap(note, strings.Repeat(" ", indent))), "\n") {
-				if len(note) <= columns-indent && n == 0 {
-					part = note
-				}
-				v.line("  %-19.19s %s", label, strings.TrimSpace(part))
-				label = ""
-			}
+		label := "into " + s.Place
+		if s.Out {
+			label = "out of " + s.Place
 		}
+		v.labelledNotes(label, notes)
 		before = p
+	}
+}
+
+// labelledNotes renders notes in a column, with a label beside the first line.
+func (v *textView) labelledNotes(label string, notes []string) {
+	const indent = 22
+	for _, note := range notes {
+		for n, part := range strings.Split(strings.TrimSpace(wrap(note, strings.Repeat(" ", indent))), "\n") {
+			if len(note) <= columns-indent && n == 0 {
+				part = note
+			}
+			v.line("  %-19.19s %s", label, strings.TrimSpace(part))
+			label = ""
+		}
 	}
 }
 
 // changes lists the outer fields that routers and NAT rewrite, where they differ.
 func changes(before, after Packet) (out []string) {
+	names := []string{"destination MAC", "source MAC", "TTL", "hop limit", "source IP", "destination IP", "source port", "destination port"}
 	for _, h := range after.Headers {
 		old, ok := before.Find(h.Kind, false)
-		for _, name := range []string{"destination MAC", "source MAC", "TTL", "hop limit", "source IP", "destination IP", "source port", "destination port"} {
+		for _, name := range names {
 			if was, is := old.Field(name).Value, h.Field(name).Value; ok && !h.Inner && was != is {
 				note := fmt.Sprintf("%-15s %s -> %s", name, was, is)
 				if strings.HasSuffix(name, "IP") || strings.HasSuffix(name, "port") {
