@@ -69,7 +69,8 @@ func write(w io.Writer, name, version, arch string, root fs.FS, command []string
 	manifest["platform"] = object{"architecture": arch, "os": "linux"}
 	manifest["annotations"] = object{"io.containerd.image.name": name, "org.opencontainers.image.ref.name": tag}
 	files["index.json"] = &fstest.MapFile{Data: encode(object{"schemaVersion": 2, "manifests": []object{manifest}})}
-	files["manifest.json"] = &fstest.MapFile{Data: encode([]object{{"Config": configPath, "RepoTags": []string{name}, "Layers": []string{layerPath}}})}
+	dockerManifest := []object{{"Config": configPath, "RepoTags": []string{name}, "Layers": []string{layerPath}}}
+	files["manifest.json"] = &fstest.MapFile{Data: encode(dockerManifest)}
 	return archive(w, files)
 }
 

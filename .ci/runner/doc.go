@@ -1,6 +1,7 @@
 // Command runner runs one or more tiers of the module's tests in parallel, and reports those that did not run.
 //
-//	go run ./.ci/runner [-tiers LIST] [-run REGEXP] [-race REGEXP] [-docker ENGINE] [-list] [-strict] [-jobs N] [-timeout D] [-slow D] PACKAGE ...
+//	go run ./.ci/runner [-tiers LIST] [-run REGEXP] [-race REGEXP] [-docker ENGINE] [-list] [-strict]
+//		[-jobs N] [-timeout D] [-slow D] PACKAGE ...
 //
 // The build constraint of a file gives the tier of its tests: none for `make test`, e2e for `make e2e`, soak for `make soak`, and
 // stock for `make stock`. In the first tier, tests find only Go and a few basic programs on their PATH. A directive in the comment

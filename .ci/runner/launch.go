@@ -71,7 +71,8 @@ func (l *launcher) close() {
 }
 
 func (l *launcher) run(ctx context.Context, j job) result {
-	cmd := exec.CommandContext(ctx, j.suite.binary, "-test.v=test2json", "-test.paniconexit0", "-test.timeout="+l.timeout.String(), "-test.run=^"+j.name+"$")
+	cmd := exec.CommandContext(ctx, j.suite.binary,
+		"-test.v=test2json", "-test.paniconexit0", "-test.timeout="+l.timeout.String(), "-test.run=^"+j.name+"$")
 	// By default the race detector sleeps for a second at each exit.
 	cmd.Dir, cmd.Env = j.suite.dir, append(os.Environ(), "OVERLAYD_TEST_SHARED="+l.dir, "GORACE=atexit_sleep_ms=0 "+os.Getenv("GORACE"))
 	if j.tier == fast && !j.suite.race {

@@ -41,16 +41,21 @@ func parseOptions(argv []string, out io.Writer) (options, error) {
 	pattern := func(re **regexp.Regexp) func(string) error {
 		return func(s string) (err error) { *re, err = regexp.Compile(s); return err }
 	}
-	flags.Func("tiers", "comma-separated `list` of test, race, e2e, soak and stock (default test)", func(s string) (err error) { o.tiers, err = parseTiers(s); return err })
+	flags.Func("tiers", "comma-separated `list` of test, race, e2e, soak and stock (default test)", func(s string) (err error) {
+		o.tiers, err = parseTiers(s)
+		return err
+	})
 	flags.Func("run", "`regexp` of the top-level tests to run", pattern(&o.run))
 	flags.Func("race", "`regexp` of the packages that the race detector covers", pattern(&o.race))
-	flags.Func("docker", "the Docker `engine` of all tests: installed or newest (default: as each test declares)", func(s string) (err error) {
+	dockerUsage := "the Docker `engine` of all tests: installed or newest (default: as each test declares)"
+	flags.Func("docker", dockerUsage, func(s string) (err error) {
 		o.docker, err = parseEngine(s)
 		return err
 	})
 	flags.BoolVar(&o.list, "list", false, "only print the selected tests, as lines of JSON")
 	flags.BoolVar(&o.strict, "strict", false, "fail if a test was skipped")
-	flags.IntVar(&o.jobs, "jobs", min(jobsPerCore*runtime.GOMAXPROCS(0), 32), "how many tests may run at once; half of them may be end-to-end tests")
+	flags.IntVar(&o.jobs, "jobs", min(jobsPerCore*runtime.GOMAXPROCS(0), 32),
+		"how many tests may run at once; half of them may be end-to-end tests")
 	flags.DurationVar(&o.timeout, "timeout", 10*time.Minute, "time limit of each test")
 	flags.DurationVar(&o.slow, "slow", 10*time.Second, "list the tests that take this long")
 	if err := flags.Parse(argv); err != nil {
@@ -120,7 +125,8 @@ func runPhases(ctx context.Context, p plan, most int, b builder, l *launcher, r 
 	}
 	alone, others := p.split()
 	r.expect(p.jobs)
-	r.printf("# building %d test binaries for %d tests, which takes minutes if Go's build cache is empty\n", len(suitesOf(p.jobs)), len(p.jobs))
+	r.printf("# building %d test binaries for %d tests, which takes minutes if Go's build cache is empty\n",
+		len(suitesOf(p.jobs)), len(p.jobs))
 
 	var firstErr, restErr error
 	var building sync.WaitGroup

@@ -99,24 +99,33 @@ type plan struct {
 func newPlan(pkgs []*pkg, s selection) plan {
 	p := plan{others: map[tier]int{}}
 	for _, pk := range pkgs {
-		covered := s.race != nil && s.race.MatchString(pk.name)
-		suites := map[bool]*suite{false: {pkg: pk}, true: {pkg: pk, race: true}}
-		for _, t := range pk.tests {
-			if s.run != nil && !s.run.MatchString(t.name) {
+		p.addPackage(pk, s)
+	}
+	return p
+}
+
+// addPackage adds a job for each selected run of a package's tests, and counts the runs in other tiers.
+func (p *plan) addPackage(pk *pkg, s selection) {
+	covered := s.race != nil && s.race.MatchString(pk.name)
+	plainSuite, raceSuite := &suite{pkg: pk}, &suite{pkg: pk, race: true}
+	for _, t := range pk.tests {
+		if s.run != nil && !s.run.MatchString(t.name) {
+			continue
+		}
+		for _, r := range runsOf(t, covered) {
+			if !slices.Contains(s.tiers, r.tier) {
+				p.others[r.tier]++
 				continue
 			}
-			for _, r := range runsOf(t, covered) {
-				if !slices.Contains(s.tiers, r.tier) {
-					p.others[r.tier]++
-					continue
-				}
-				for _, e := range enginesOf(t, r.tier, s.docker) {
-					p.jobs = append(p.jobs, job{suites[r.race], t, e})
-				}
+			chosen := plainSuite
+			if r.race {
+				chosen = raceSuite
+			}
+			for _, e := range enginesOf(t, r.tier, s.docker) {
+				p.jobs = append(p.jobs, job{chosen, t, e})
 			}
 		}
 	}
-	return p
 }
 
 // testRun is the tier and the build in which a test runs.

@@ -23,7 +23,8 @@ func checkSequential(dir string) error {
 		}
 		for node := range ast.Preorder(f) {
 			if needsRaceDetector(node) {
-				return fmt.Errorf("%v: this needs the race detector; remove //test:norace from above the package clause of the tests", fset.Position(node.Pos()))
+				return fmt.Errorf("%v: this needs the race detector; remove //test:norace from above the package clause of the tests",
+					fset.Position(node.Pos()))
 			}
 		}
 	}

@@ -49,29 +49,10 @@ func (d *directives) read(fset *token.FileSet, group *ast.CommentGroup) error {
 
 // readTests returns the tests of all tiers in a package's folder.
 func readTests(dir string) ([]test, error) {
-	entries, err := os.ReadDir(dir)
+	fset := token.NewFileSet()
+	files, shared, err := parseTestFiles(fset, dir)
 	if err != nil {
 		return nil, err
-	}
-	fset := token.NewFileSet()
-	var shared directives
-	var files []*ast.File
-	for _, e := range entries {
-		if !strings.HasSuffix(e.Name(), "_test.go") {
-			continue
-		}
-		f, err := parser.ParseFile(fset, filepath.Join(dir, e.Name()), nil, parser.ParseComments|parser.SkipObjectResolution)
-		if err != nil {
-			return nil, err
-		}
-		files = append(files, f)
-		for _, group := range f.Comments {
-			if group.Pos() < f.Package {
-				if err := shared.read(fset, group); err != nil {
-					return nil, err
-				}
-			}
-		}
 	}
 	if shared.norace {
 		if err := checkSequential(dir); err != nil {
@@ -80,22 +61,60 @@ func readTests(dir string) ([]test, error) {
 	}
 	var tests []test
 	for _, f := range files {
-		model, built := placeOf(fset.File(f.Package).Name())
-		if !built {
+		found, err := testsInFile(fset, f, shared)
+		if err != nil {
+			return nil, err
+		}
+		tests = append(tests, found...)
+	}
+	return tests, nil
+}
+
+// parseTestFiles parses the test files in a folder. shared has the directives above their package clauses, which apply to all tests.
+func parseTestFiles(fset *token.FileSet, dir string) (files []*ast.File, shared directives, err error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, shared, err
+	}
+	for _, e := range entries {
+		if !strings.HasSuffix(e.Name(), "_test.go") {
 			continue
 		}
-		for _, decl := range f.Decls {
-			fn, ok := decl.(*ast.FuncDecl)
-			if !ok || !runnable(f, fn) {
-				continue
-			}
-			t := model
-			t.name, t.directives = fn.Name.Name, shared
-			if err := t.read(fset, fn.Doc); err != nil {
-				return nil, err
-			}
-			tests = append(tests, t)
+		f, err := parser.ParseFile(fset, filepath.Join(dir, e.Name()), nil, parser.ParseComments|parser.SkipObjectResolution)
+		if err != nil {
+			return nil, shared, err
 		}
+		files = append(files, f)
+		for _, group := range f.Comments {
+			if group.Pos() >= f.Package {
+				break
+			}
+			if err := shared.read(fset, group); err != nil {
+				return nil, shared, err
+			}
+		}
+	}
+	return files, shared, nil
+}
+
+// testsInFile returns the tests of a file, or none if no tier builds it on this machine.
+func testsInFile(fset *token.FileSet, f *ast.File, shared directives) ([]test, error) {
+	model, built := placeOf(fset.File(f.Package).Name())
+	if !built {
+		return nil, nil
+	}
+	var tests []test
+	for _, decl := range f.Decls {
+		fn, ok := decl.(*ast.FuncDecl)
+		if !ok || !runnable(f, fn) {
+			continue
+		}
+		t := model
+		t.name, t.directives = fn.Name.Name, shared
+		if err := t.read(fset, fn.Doc); err != nil {
+			return nil, err
+		}
+		tests = append(tests, t)
 	}
 	return tests, nil
 }
@@ -121,7 +140,9 @@ func placeOf(path string) (t test, built bool) {
 func runnable(f *ast.File, fn *ast.FuncDecl) bool {
 	name := fn.Name.Name
 	if suffix, ok := strings.CutPrefix(name, "Example"); ok && fn.Recv == nil {
-		return slices.ContainsFunc(doc.Examples(f), func(e *doc.Example) bool { return e.Name == suffix && (e.Output != "" || e.EmptyOutput) })
+		return slices.ContainsFunc(doc.Examples(f), func(e *doc.Example) bool {
+			return e.Name == suffix && (e.Output != "" || e.EmptyOutput)
+		})
 	}
 	return fn.Recv == nil && name != "TestMain" && testName.MatchString(name)
 }
