@@ -16,7 +16,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
-// An attachment has three parts: a station in the forwarding tables, an interface in package sandbox, and the masquerade
+// An attachment has three parts: an entry in the forwarding tables, an interface in package sandbox, and the masquerade
 // and DNAT rules of package egress. The host routes for its containers by a gateway interface: an attachment with Router set.
 
 // hostNetNS is the network namespace of this process, unless the thread has entered another.
@@ -36,6 +36,32 @@ type attacher struct {
 
 // apply detaches, then attaches gateway interfaces, and then containers.
 func (at *attacher) apply(jobs []*job) {
+	at.detachRemoved(jobs)
+	for _, j := range jobs {
+		j.n.setPolicy(j.spec)
+		at.egress.Retain(j.n.cfg.VNI, func(id string) bool { return j.n.wanted[id] || j.n.sandbox.Get(id) != nil })
+	}
+
+	at.attachAll(jobs, gatewayInterface)
+	// A new gateway interface needs its rules before containers get a default route through it.
+	needsRules := slices.ContainsFunc(jobs, func(j *job) bool { return len(j.undo) > 0 })
+	if needsRules {
+		at.writeRules(jobs)
+	}
+	at.attachAll(jobs, containerInterface)
+	at.writeRules(jobs)
+
+	for _, j := range jobs {
+		for k := range j.Attachments {
+			if i := j.n.sandbox.Get(j.spec.Attachments[k].ID); i != nil {
+				j.Attachments[k].Attached = at.status(j.n, i)
+			}
+		}
+	}
+}
+
+// detachRemoved records which attachments each spec names, makes room for their results, and detaches all others.
+func (at *attacher) detachRemoved(jobs []*job) {
 	var shrinking []*job
 	for _, j := range jobs {
 		j.Attachments = make([]AttachmentResult, len(j.spec.Attachments))
@@ -51,39 +77,26 @@ func (at *attacher) apply(jobs []*job) {
 		}
 	}
 	overlap(shrinking, func(j *job) { j.Err = errors.Join(j.Err, at.detachUnwanted(j.n)) })
+}
+
+// writeRules writes the host's NAT rules. If that fails, it undoes the changes that depend on them, and schedules a retry.
+func (at *attacher) writeRules(jobs []*job) {
+	err := at.egress.Write()
 	for _, j := range jobs {
-		j.n.setPolicy(j.spec)
-		at.egress.Retain(j.n.cfg.VNI, func(id string) bool { return j.n.wanted[id] || j.n.sandbox.Get(id) != nil })
-	}
-	for _, gateways := range []bool{true, false} {
-		at.attachAll(jobs, gateways)
-		// A new gateway interface needs its rules before containers get a default route through it.
-		if gateways && !slices.ContainsFunc(jobs, func(j *job) bool { return len(j.undo) > 0 }) {
-			continue
-		}
-		err := at.egress.Write()
-		for _, j := range jobs {
-			for _, undo := range j.undo {
-				if err != nil {
-					undo(err)
-				}
-			}
-			j.undo = nil
-		}
 		if err != nil {
-			at.dirty.Notify()
-		}
-	}
-	for _, j := range jobs {
-		for k := range j.Attachments {
-			if i := j.n.sandbox.Get(j.spec.Attachments[k].ID); i != nil {
-				j.Attachments[k].Attached = at.status(j.n, i)
+			for _, undo := range j.undo {
+				undo(err)
 			}
 		}
+		j.undo = nil
+	}
+	if err != nil {
+		at.dirty.Notify()
 	}
 }
 
-// unwanted returns the interfaces that the last spec of a network has not named. Those of an earlier process wait for Prune.
+// unwanted returns the interfaces that the last spec of a network does not name. Interfaces that an earlier process left count
+// only after Prune.
 func (at *attacher) unwanted(n *network) (ids []string) {
 	if at.pruned {
 		ids = slices.DeleteFunc(n.sandbox.Left(), func(id string) bool { return n.wanted[id] })
@@ -103,7 +116,7 @@ func (at *attacher) detachUnwanted(n *network) (err error) {
 	return err
 }
 
-// detach removes an interface and its station, unless that is mapped to another host by now.
+// detach removes an interface and its forwarding entry. The entry stays if its MAC address has moved to another host.
 func (at *attacher) detach(n *network, id string) error {
 	old := n.sandbox.Get(id)
 	if err := n.sandbox.Detach(id); err != nil {
@@ -116,33 +129,26 @@ func (at *attacher) detach(n *network, id string) error {
 	return nil
 }
 
-// attachAll applies the gateway interfaces of all networks, or their containers.
-func (at *attacher) attachAll(jobs []*job, gateways bool) {
+// interfaceKind distinguishes the two kinds of attachment, which are applied in separate passes.
+type interfaceKind int
+
+const (
+	gatewayInterface interfaceKind = iota
+	containerInterface
+)
+
+func interfaceKindOf(a *Attachment) interfaceKind {
+	if a.Router {
+		return gatewayInterface
+	}
+	return containerInterface
+}
+
+// attachAll applies all attachments of one kind. Networks proceed concurrently, and the attachments of each in order.
+func (at *attacher) attachAll(jobs []*job, kind interfaceKind) {
 	var batches [][]func()
 	for _, j := range jobs {
-		var batch []func()
-		var unreachable []netip.Addr
-		routed := j.n.sandbox.Gateway() != nil
-		for k := range j.spec.Attachments {
-			a := &j.spec.Attachments[k]
-			if a.Router && !routed {
-				unreachable = addressesOf(a.Addresses)
-			}
-			if a.Router != gateways {
-				continue
-			}
-			spec, mode := interfaceSpec(j.n, a, unreachable), sandbox.Trust
-			if j.force {
-				mode = sandbox.Follow
-			} else if slices.Contains(j.spec.Check, a.ID) {
-				mode = sandbox.Verify
-			}
-			if mode != sandbox.Trust || !j.n.sandbox.Current(&spec, routed) {
-				batch = append(batch, func() { at.attach(j, &j.Attachments[k], spec, mode) })
-			} else if j.n.unregistered(a) {
-				j.n.stations.Set(j.n.fwd, a.MAC, fdb.Local, addressesOf(a.Addresses), clonePermit(a.Permit))
-			}
-		}
+		batch := at.prepareBatch(j, kind)
 		if len(batch) > 0 {
 			batches = append(batches, batch)
 		}
@@ -154,11 +160,46 @@ func (at *attacher) attachAll(jobs []*job, gateways bool) {
 	})
 	for _, j := range jobs { // in order, so that the first one wins a port
 		for k := range j.spec.Attachments {
-			if a := &j.spec.Attachments[k]; a.Router == gateways {
+			if a := &j.spec.Attachments[k]; interfaceKindOf(a) == kind {
 				at.setEgress(j, a, &j.Attachments[k])
 			}
 		}
 	}
+}
+
+// prepareBatch returns a call for each attachment of one kind that is new, has changed or must be checked. For the others, it
+// restores missing forwarding entries at once.
+func (at *attacher) prepareBatch(j *job, kind interfaceKind) (batch []func()) {
+	var unreachable []netip.Addr // the addresses of a gateway interface that is wanted but not attached
+	routed := j.n.sandbox.Gateway() != nil
+	for k := range j.spec.Attachments {
+		a := &j.spec.Attachments[k]
+		if a.Router && !routed {
+			unreachable = addressesOf(a.Addresses)
+		}
+		if interfaceKindOf(a) != kind {
+			continue
+		}
+		spec := interfaceSpec(j.n, a, unreachable)
+		mode := j.attachMode(a.ID)
+		if mode != sandbox.Trust || !j.n.sandbox.Current(&spec, routed) {
+			batch = append(batch, func() { at.attach(j, &j.Attachments[k], spec, mode) })
+		} else if j.n.unregistered(a) {
+			j.n.stations.Set(j.n.fwd, a.MAC, fdb.Local, addressesOf(a.Addresses), clonePermit(a.Permit))
+		}
+	}
+	return batch
+}
+
+// attachMode returns how thoroughly the job checks an existing interface.
+func (j *job) attachMode(id string) sandbox.Mode {
+	switch {
+	case j.force:
+		return sandbox.Follow
+	case slices.Contains(j.spec.Check, id):
+		return sandbox.Verify
+	}
+	return sandbox.Trust
 }
 
 // interfaceSpec converts an attachment to a sandbox.Spec. It omits default routes through unreachable gateways.
@@ -206,7 +247,7 @@ func (at *attacher) attach(j *job, r *AttachmentResult, spec sandbox.Spec, mode 
 	}
 }
 
-// connect registers the station and attaches its interface. After an error the tables are as they were.
+// connect adds the forwarding entry and attaches the interface. After an error the tables are as they were.
 func (at *attacher) connect(n *network, spec sandbox.Spec, mode sandbox.Mode) (created bool, err error) {
 	if err := n.checkAttachment(&spec); err != nil {
 		return false, err
@@ -215,14 +256,16 @@ func (at *attacher) connect(n *network, spec sandbox.Spec, mode sandbox.Mode) (c
 	if spec.Router && !adopting {
 		for i, p := range spec.Addresses {
 			if r := link.ShadowedRoute(p.Masked(), spec.Interface); r != "" {
-				return false, &HostError{fmt.Sprintf("addresses[%d]", i), fmt.Errorf("the subnet %v overlaps with the route %s of this host, which could not tell the two apart: remove that route, or use another subnet", p.Masked(), r)}
+				err := fmt.Errorf("the subnet %v overlaps with the route %s of this host, which could not tell the two apart: "+
+					"remove that route, or use another subnet", p.Masked(), r)
+				return false, &HostError{fmt.Sprintf("addresses[%d]", i), err}
 			}
 		}
 		if err := at.egress.Route(spec.Addresses); err != nil {
 			return false, &HostError{"router", err}
 		}
 	}
-	// The station is registered before it sends its first frame.
+	// The forwarding entry must exist before the interface sends its first frame.
 	old, ips := n.sandbox.Get(spec.ID), addressesOf(spec.Addresses)
 	moved := newAddresses(n, spec.MAC, ips)
 	undo := n.stations.Swap(n.fwd, spec.MAC, fdb.Local, ips, spec.Permit)
@@ -274,7 +317,9 @@ func egressOf(c *Network, a *Attachment, addresses []netip.Prefix, aside []netip
 	if a.Router {
 		return egress.Endpoint{ID: a.ID, Addresses: addresses, Device: gatewayDevice(c.VNI), Metadata: a.Metadata}
 	}
-	return egress.Endpoint{ID: a.ID, Name: a.Name, Network: c.Name, Addresses: addresses, Aside: aside, Ports: a.Published, PortsHeld: a.PortsHeld}
+	return egress.Endpoint{
+		ID: a.ID, Name: a.Name, Network: c.Name, Addresses: addresses, Aside: aside, Ports: a.Published, PortsHeld: a.PortsHeld,
+	}
 }
 
 // keepRules preserves the NAT rules of a network that could not be created. It derives them from the spec.
@@ -294,7 +339,8 @@ func (at *attacher) keepRules(spec *NetworkSpec) {
 func (at *attacher) status(n *network, i *sandbox.Interface) Attached {
 	a := Attached{
 		ID: i.ID, Name: i.Name, NetNS: i.NetNS, Interface: i.Device, MAC: i.MAC, Addresses: slices.Clone(i.Addresses),
-		Gateways: slices.Clone(i.Gateways), Permit: i.Permit, Router: i.Router, MTU: i.MTU, Problem: i.Problem, Gone: i.Problem == sandbox.Gone,
+		Gateways: slices.Clone(i.Gateways), Permit: i.Permit, Router: i.Router,
+		MTU: i.MTU, Problem: i.Problem, Gone: i.Problem == sandbox.Gone,
 	}
 	var missing error
 	a.Published, missing = at.egress.Published(n.cfg.VNI, i.ID)

@@ -84,7 +84,8 @@ func (n *Network) validate(at string, local []netip.Addr, nodes map[netip.Addr]N
 		return &ConfigError{at + "flood_rate", fmt.Errorf("%d is out of range: choose frames a second, or 0 for the default", n.FloodRate)}
 	}
 	if n.FloodBurst < 0 {
-		return &ConfigError{at + "flood_burst", fmt.Errorf("%d is out of range: choose a number of frames, or 0 for the default", n.FloodBurst)}
+		err := fmt.Errorf("%d is out of range: choose a number of frames, or 0 for the default", n.FloodBurst)
+		return &ConfigError{at + "flood_burst", err}
 	}
 	if err := validatePeers(at, n.Peers, local, nodes); err != nil {
 		return err
@@ -157,7 +158,8 @@ func validatePeers(at string, peers, local []netip.Addr, nodes map[netip.Addr]No
 		case seen[p]:
 			return &ConfigError{field, fmt.Errorf("%v is listed twice: remove one", p)}
 		case len(local) > 0 && !meets(p) && !slices.ContainsFunc(nodes[p].Candidates, meets):
-			return &ConfigError{field, fmt.Errorf("%v is an %v address, but underlay.addresses has none of that family: add one, or remove the peer", p, mtu.FamilyOf(p))}
+			return &ConfigError{field, fmt.Errorf("%v is an %v address, but underlay.addresses has none of that family: "+
+				"add one, or remove the peer", p, mtu.FamilyOf(p))}
 		case slices.Contains(local, p):
 			return &ConfigError{field, fmt.Errorf("%v is this host's own underlay address: list remote hosts only", p)}
 		}
@@ -186,7 +188,8 @@ const idLetters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ012345678
 // checkAttachment validates an attachment and checks it for conflicts within its network.
 func (n *network) checkAttachment(a *sandbox.Spec) error {
 	if n.sandbox == nil {
-		return &ConfigError{"network", errors.New("containers cannot be attached to this network, because its TAP is on the host: create a network in the cluster")}
+		return &ConfigError{"network", errors.New("containers cannot be attached to this network, because its TAP is on the host: " +
+			"create a network in the cluster")}
 	}
 	if a.ID == "" || len(a.ID) > 64 || strings.Trim(a.ID, idLetters) != "" {
 		return &ConfigError{"id", fmt.Errorf("%q is not 1 to 64 letters, digits, - or _", a.ID)}
@@ -196,40 +199,74 @@ func (n *network) checkAttachment(a *sandbox.Spec) error {
 			return &ConfigError{"interface", fmt.Errorf("%q cannot be the name of an interface: %w", a.Interface, err)}
 		}
 	}
-	switch {
-	case a.MAC.IsMulticast() || a.MAC.IsZero():
-		return &ConfigError{"mac", fmt.Errorf("%v is not a unicast MAC address", a.MAC)}
-	case a.MAC == gatewayMAC(n.cfg.VNI) || a.MAC == n.fwd.LocalMAC:
-		return &ConfigError{"mac", fmt.Errorf("%v is already used by the network's gateway or TAP: choose another", a.MAC)}
+	if err := n.checkMAC(a.MAC); err != nil {
+		return err
 	}
 	if err := checkAddresses(a.Addresses); err != nil {
 		return err
 	}
+	if err := n.checkConflicts(a); err != nil {
+		return err
+	}
+	if err := n.checkPermit(a); err != nil {
+		return err
+	}
+	return checkGateways(a)
+}
+
+// checkMAC refuses a MAC address that no endpoint of the network can have.
+func (n *network) checkMAC(mac addr.MAC) error {
+	if mac.IsMulticast() || mac.IsZero() {
+		return &ConfigError{"mac", fmt.Errorf("%v is not a unicast MAC address", mac)}
+	}
+	if mac == gatewayMAC(n.cfg.VNI) || mac == n.fwd.LocalMAC {
+		return &ConfigError{"mac", fmt.Errorf("%v is already used by the network's gateway or TAP: choose another", mac)}
+	}
+	return nil
+}
+
+// checkConflicts refuses an address that is in use on this host, and a second gateway interface.
+func (n *network) checkConflicts(a *sandbox.Spec) error {
 	if o := n.sandbox.Find(func(o *sandbox.Interface) bool { return o.MAC == a.MAC && o.ID != a.ID }); o != nil {
 		return &ConfigError{"mac", fmt.Errorf("%v is already used by endpoint %s: choose another", a.MAC, o.ID)}
 	}
 	for i, p := range a.Addresses {
-		field, same := fmt.Sprintf("addresses[%d]", i), func(q netip.Prefix) bool { return q.Addr() == p.Addr() }
+		field := fmt.Sprintf("addresses[%d]", i)
 		if slices.Contains(n.cfg.Gateways, p.Addr()) {
 			return &ConfigError{field, fmt.Errorf("%v is already used by the network's gateway: choose another", p.Addr())}
 		}
-		if o := n.sandbox.Find(func(o *sandbox.Interface) bool { return slices.ContainsFunc(o.Addresses, same) && o.ID != a.ID }); o != nil {
-			return &ConfigError{field, fmt.Errorf("%v is already used by endpoint %s: choose another", p.Addr(), o.ID)}
+		same := func(q netip.Prefix) bool { return q.Addr() == p.Addr() }
+		owner := n.sandbox.Find(func(o *sandbox.Interface) bool { return slices.ContainsFunc(o.Addresses, same) && o.ID != a.ID })
+		if owner != nil {
+			return &ConfigError{field, fmt.Errorf("%v is already used by endpoint %s: choose another", p.Addr(), owner.ID)}
 		}
 	}
 	if g := n.sandbox.Gateway(); a.Router && g != nil && g.ID != a.ID {
-		return &ConfigError{"router", fmt.Errorf("the host has the gateway interface %s on this network already: detach endpoint %s first", g.Device, g.ID)}
+		err := fmt.Errorf("the host has the gateway interface %s on this network already: detach endpoint %s first", g.Device, g.ID)
+		return &ConfigError{"router", err}
 	}
+	return nil
+}
+
+// checkPermit checks the additional source addresses that an attachment may use.
+func (n *network) checkPermit(a *sandbox.Spec) error {
 	for i, m := range a.Permit.MACs {
-		if m.IsMulticast() || m.IsZero() || m == gatewayMAC(n.cfg.VNI) || m == n.fwd.LocalMAC || m == a.MAC {
-			return &ConfigError{fmt.Sprintf("permit.macs[%d]", i), fmt.Errorf("%v is not unicast, or belongs to the gateway, the TAP or this endpoint: choose another", m)}
+		if n.checkMAC(m) != nil || m == a.MAC {
+			err := fmt.Errorf("%v is not unicast, or belongs to the gateway, the TAP or this endpoint: choose another", m)
+			return &ConfigError{fmt.Sprintf("permit.macs[%d]", i), err}
 		}
 	}
 	for i, p := range a.Permit.Addresses {
 		if !p.IsValid() || p != p.Masked() {
-			return &ConfigError{fmt.Sprintf("permit.addresses[%d]", i), fmt.Errorf("%v is not a prefix, or has host bits set: write it like 10.42.0.200/32", p)}
+			err := fmt.Errorf("%v is not a prefix, or has host bits set: write it like 10.42.0.200/32", p)
+			return &ConfigError{fmt.Sprintf("permit.addresses[%d]", i), err}
 		}
 	}
+	return nil
+}
+
+// checkGateways checks that each gateway of an attachment is another address in one of its subnets.
+func checkGateways(a *sandbox.Spec) error {
 	if err := onePerFamily("gateways", a.Gateways); err != nil {
 		return err
 	}

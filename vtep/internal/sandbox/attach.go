@@ -28,8 +28,14 @@ type Spec struct {
 
 // equal ignores Interface, which counts only when the interface is created.
 func (s *Spec) equal(o *Spec) bool {
-	return s.Name == o.Name && s.NetNS == o.NetNS && s.MAC == o.MAC && s.Handover == o.Handover && s.Router == o.Router &&
-		slices.Equal(s.Addresses, o.Addresses) && slices.Equal(s.Gateways, o.Gateways) && s.Permit.Equal(o.Permit)
+	return s.Name == o.Name &&
+		s.NetNS == o.NetNS &&
+		s.MAC == o.MAC &&
+		s.Handover == o.Handover &&
+		s.Router == o.Router &&
+		slices.Equal(s.Addresses, o.Addresses) &&
+		slices.Equal(s.Gateways, o.Gateways) &&
+		s.Permit.Equal(o.Permit)
 }
 
 // Interface is an attached interface. It is immutable: a change replaces it.
@@ -43,11 +49,11 @@ type Interface struct {
 	port    string // its end in the sandbox
 	ns      uint64 // ID of the container's namespace, whose path may be reused; 0 = not known, or Handover
 	routed  bool   // the network had a gateway interface when the default routes were set
-	adopted bool   // it is not checked yet
+	adopted bool   // an earlier process created it, and this one has not checked it yet
 	trouble string // the part of Problem that needs an operator
 	lowered link.Lowered
 	given   link.Given // set by the container runtime
-	lacks   bool       // some of that was missing at the last check
+	lacks   bool       // a part of given was missing at the last check
 	stale   bool       // the container's end needs an update that has failed
 }
 
@@ -55,9 +61,9 @@ type Interface struct {
 type Mode int
 
 const (
-	Trust  Mode = iota // one that an earlier process left is only registered, and checked in the background
-	Verify             // it is compared with the kernel and repaired
-	Follow             // it also moves to the namespace that its path now refers to
+	Trust  Mode = iota // register an interface that an earlier process left, and check it in the background
+	Verify             // compare the interface with the kernel, and repair it
+	Follow             // also move the interface to the namespace that its path now refers to
 )
 
 // NamespaceError says why the namespace of a container cannot be opened.
@@ -72,7 +78,11 @@ func (e *NamespaceError) Unwrap() error { return e.Err }
 // interface, which determines the metrics of default routes via configured gateways.
 func (s *Sandbox) Current(spec *Spec, routed bool) bool {
 	i := s.Get(spec.ID)
-	return i != nil && i.equal(spec) && (i.routed == routed || i.Router || len(s.cfg.Gateways) == 0)
+	if i == nil || !i.equal(spec) {
+		return false
+	}
+	metricsMatter := !i.Router && len(s.cfg.Gateways) > 0
+	return !metricsMatter || i.routed == routed
 }
 
 // Attach creates, adopts or updates an interface, and reports whether it created one. After an error there is no new
@@ -80,13 +90,11 @@ func (s *Sandbox) Current(spec *Spec, routed bool) bool {
 func (s *Sandbox) Attach(spec Spec, mode Mode) (created bool, err error) {
 	s.work.Lock()
 	defer s.work.Unlock()
-	old, next := s.attached[spec.ID], &Interface{port: link.HostEnd(spec.ID), MTU: s.mtu}
-	if old != nil && old.NetNS == spec.NetNS && old.Handover == spec.Handover {
-		*next = *old
-	} else if old != nil {
-		next.Device, mode = old.Device, Follow
+	old := s.attached[spec.ID]
+	next, moved := s.successor(old, spec)
+	if moved {
+		mode = Follow
 	}
-	next.Spec, next.routed = spec, s.Gateway() != nil
 	tag, left := s.left[spec.ID]
 	if left && mode == Trust {
 		s.adopt(next, tag)
@@ -97,17 +105,12 @@ func (s *Sandbox) Attach(spec Spec, mode Mode) (created bool, err error) {
 			return false, err
 		}
 	}
+
 	var got link.Connected
 	var ns *link.Namespace
 	switch {
 	case spec.Handover:
-		got, err = s.Offer(s.veth(next))
-		if err == nil {
-			next.took(got)
-		}
-		if err == nil && mode == Verify && !got.Made {
-			_, _ = s.refresh(next) // Problem has the error: the runtime may be moving the interface
-		}
+		got, err = s.handOver(next, mode)
 	case old != nil && mode != Follow:
 		got, err = s.refresh(next)
 	default:
@@ -120,35 +123,77 @@ func (s *Sandbox) Attach(spec Spec, mode Mode) (created bool, err error) {
 		got, err = s.Connect(ns, s.veth(next), true)
 		next.took(got)
 	}
-	if err == nil {
-		s.put(spec.ID, next)
-		err = s.plug(next)
-		if err != nil {
-			defer s.schedule(func(p *pending) { p.all = true }) // the port may have its new rules
-			if got.Made {
-				err = errors.Join(err, s.Disconnect(spec.ID))
-			}
-		}
-	}
 	if err != nil {
-		if old != nil && errors.Is(err, link.ErrNotConnected) {
-			gone := *old
-			gone.Problem, old = Gone, &gone
+		s.rollBack(spec.ID, old, err)
+		return false, err
+	}
+
+	s.put(spec.ID, next)
+	if err := s.plug(next); err != nil {
+		if got.Made {
+			err = errors.Join(err, s.Disconnect(spec.ID))
 		}
-		s.put(spec.ID, old)
-		s.Recheck(spec.ID)
+		s.rollBack(spec.ID, old, err)
+		s.schedule(func(p *pending) { p.all = true }) // the port may have its new rules
 		return false, err
 	}
 	s.forgetLeft(spec.ID)
-	if got.Made && ns != nil {
-		if ready, err := s.Await(ns, spec.ID, readyTime); !ready {
-			s.host.Log.Debug("the first packets of a container may be lost: its interface is not ready yet", "network", s.cfg.Network, "endpoint", spec.ID, "error", err)
-		}
+	if !got.Made {
+		return false, nil
 	}
-	if got.Made {
-		s.cfg.Changed(spec.ID, true)
+	if ns != nil {
+		s.awaitReady(ns, spec.ID)
 	}
-	return got.Made, nil
+	s.cfg.Changed(spec.ID, true)
+	return true, nil
+}
+
+// successor returns the record that will replace old, which may be nil. An interface has moved if its NetNS or Handover has
+// changed. It then keeps only its name.
+func (s *Sandbox) successor(old *Interface, spec Spec) (next *Interface, moved bool) {
+	next = &Interface{port: link.HostEnd(spec.ID), MTU: s.mtu}
+	moved = old != nil && (old.NetNS != spec.NetNS || old.Handover != spec.Handover)
+	if moved {
+		next.Device = old.Device
+	} else if old != nil {
+		*next = *old
+	}
+	next.Spec = spec
+	next.routed = s.Gateway() != nil
+	return next, moved
+}
+
+// handOver creates a veth that a container runtime will move into its container, unless the veth exists.
+func (s *Sandbox) handOver(i *Interface, mode Mode) (link.Connected, error) {
+	got, err := s.Offer(s.veth(i))
+	if err != nil {
+		return got, err
+	}
+	i.took(got)
+	if mode == Verify && !got.Made {
+		_, _ = s.refresh(i) // Problem has the error: the runtime may be moving the interface
+	}
+	return got, nil
+}
+
+// awaitReady waits until a new interface passes packets, for at most readyTime.
+func (s *Sandbox) awaitReady(ns *link.Namespace, id string) {
+	ready, err := s.Await(ns, id, readyTime)
+	if !ready {
+		s.host.Log.Debug("the first packets of a container may be lost: its interface is not ready yet",
+			"network", s.cfg.Network, "endpoint", id, "error", err)
+	}
+}
+
+// rollBack restores the record that an endpoint had before a failed Attach, and schedules a check. old may be nil.
+func (s *Sandbox) rollBack(id string, old *Interface, cause error) {
+	if old != nil && errors.Is(cause, link.ErrNotConnected) {
+		gone := *old
+		gone.Problem = Gone
+		old = &gone
+	}
+	s.put(id, old)
+	s.Recheck(id)
 }
 
 // adopt registers an interface that an earlier process left, with no system call.
@@ -281,7 +326,8 @@ func (s *Sandbox) detach(id string) (old *Interface, err error) {
 		s.redirectGateway()
 	}
 	if _, err := s.guard(nil); err != nil {
-		s.host.Log.Debug("cannot remove the rules of a port that is gone; will retry", "network", s.cfg.Network, "endpoint", id, "error", err)
+		s.host.Log.Debug("cannot remove the rules of a port that is gone; will retry",
+			"network", s.cfg.Network, "endpoint", id, "error", err)
 		s.schedule(func(p *pending) { p.all = true })
 	}
 	return old, nil

@@ -90,7 +90,12 @@ func (s *Sandbox) Due(now time.Time, every time.Duration) (due, full bool) {
 	defer s.mu.RUnlock()
 	p := &s.pending
 	full = now.Sub(s.checked) >= every
-	return full || p.all || len(p.changes)+len(p.containers) > 0 || s.watching == nil || s.retry.Due(now) || s.named && !s.Named(), full
+	scheduled := p.all || len(p.changes)+len(p.containers) > 0
+	if full || scheduled || s.watching == nil || s.retry.Due(now) {
+		return true, full
+	}
+	lostName := s.named && !s.Named()
+	return lostName, false
 }
 
 // Check repairs what may have changed, or everything if full is set. It describes each repair, and reports whether the
@@ -110,7 +115,9 @@ func (s *Sandbox) Check(ctx context.Context, now time.Time, full bool) (repaired
 	}
 	stale := false
 	for _, i := range s.All() {
-		if ctx.Err() == nil && (full || p.containers[i.ID] || i.stale || i.Problem != Gone && slices.Contains(missing, i.port)) {
+		lostPort := i.Problem != Gone && slices.Contains(missing, i.port)
+		needsCheck := full || p.containers[i.ID] || i.stale || lostPort
+		if ctx.Err() == nil && needsCheck {
 			more, failed := s.checkContainer(i.ID)
 			repaired, err = append(repaired, more...), errors.Join(err, failed)
 			i = cmp.Or(s.Get(i.ID), i)
@@ -222,7 +229,8 @@ func (s *Sandbox) refresh(i *Interface) (got link.Connected, err error) {
 		i.took(got)
 		i.MTU, i.given, i.lacks, i.stale = s.mtu, got.Given, got.Lacks, got.Lacks
 		if got.Down {
-			i.trouble = fmt.Sprintf("its interface %s is down: run `%s ip link set %s up`", got.Interface, Enter(i.NetNS), printable.Shell(got.Interface))
+			i.trouble = fmt.Sprintf("its interface %s is down: run `%s ip link set %s up`",
+				got.Interface, Enter(i.NetNS), printable.Shell(got.Interface))
 		}
 	}
 	if i.Problem != "" && i.trouble != "" {

@@ -29,7 +29,8 @@ var unenforced = &health.Check{
 	Remedy: "use a kernel with CONFIG_NF_TABLES_BRIDGE and CONFIG_NF_CONNTRACK_BRIDGE, or load the module br_netfilter",
 }
 
-var errNoConntrack = errors.New("the kernel cannot track connections on a bridge: it has no nf_conntrack_bridge, and br_netfilter is not loaded")
+var errNoConntrack = errors.New("the kernel cannot track connections on a bridge: " +
+	"it has no nf_conntrack_bridge, and br_netfilter is not loaded")
 
 // Policy is the network policy of a sandbox.
 type Policy struct {
@@ -251,7 +252,9 @@ func (f *Filter) write() (written bool, err error) {
 func (h *Host) bridgeConntrack() bool {
 	h.probe.Do(func() {
 		const name = enforce.BridgeTable + "-probe"
-		probe := &nft.Ruleset{Chains: []nft.Chain{{Chain: nftables.Chain{Name: "probe"}, Rules: func(r *nft.Rules) { r.Add("", nft.IsReply()) }}}}
+		probe := &nft.Ruleset{Chains: []nft.Chain{
+			{Chain: nftables.Chain{Name: "probe"}, Rules: func(r *nft.Rules) { r.Add("", nft.IsReply()) }},
+		}}
 		_, err := nft.With(nftables.TableFamilyBridge, name, func(t *nft.Table) (nft.Change, error) { return t.Apply(probe) })
 		h.hasBridgeConntrack = err == nil
 		_ = nft.Delete(nftables.TableFamilyBridge, name) // a leftover has no hook
@@ -297,8 +300,17 @@ func (f *Filter) remove() error {
 		return nil
 	}
 	defer f.box.cfg.Revoked()
-	err = errors.Join(err, f.Divert(0), f.closePolicyPort(), nft.Delete(nftables.TableFamilyBridge, enforce.BridgeTable), nft.Delete(nftables.TableFamilyINet, enforce.BridgeTable), callNetfilter(false))
-	if _, failed := ctflow.Delete(func(ctflow.Flow) bool { return true }); !errors.Is(failed, unix.EINVAL) { // addresses get other owners until the next policy
+	err = errors.Join(
+		err,
+		f.Divert(0),
+		f.closePolicyPort(),
+		nft.Delete(nftables.TableFamilyBridge, enforce.BridgeTable),
+		nft.Delete(nftables.TableFamilyINet, enforce.BridgeTable),
+		callNetfilter(false),
+	)
+	// Conntrack entries must go too, because their addresses may belong to other containers by the time of the next policy.
+	_, failed := ctflow.Delete(func(ctflow.Flow) bool { return true })
+	if !errors.Is(failed, unix.EINVAL) {
 		err = errors.Join(err, failed)
 	}
 	return err
@@ -319,8 +331,9 @@ func (f *Filter) close() {
 // check repairs the rules, the bridge's setting and the policy port if they may have changed.
 func (f *Filter) check(p *pending) (repaired bool, err error) {
 	devices := []string{link.SandboxBridge, f.box.cfg.TAP, policyPort, policyPeer}
-	if f.known && (f.err != nil || f.want.Filter != nil && (p.all || slices.ContainsFunc(devices, func(d string) bool { return p.changes[link.Change{Device: d}] }))) {
-		failed := f.err != nil
+	changed := p.all || slices.ContainsFunc(devices, func(d string) bool { return p.changes[link.Change{Device: d}] })
+	failed := f.err != nil
+	if f.known && (failed || f.want.Filter != nil && changed) {
 		repaired = f.reconcile() && !failed
 	}
 	return repaired, f.err

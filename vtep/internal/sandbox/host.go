@@ -83,7 +83,11 @@ func (h *Host) Watch() {
 		for _, i := range s.All() {
 			o := before[i.ID]
 			current := o.path == i.NetNS && (i.ns == 0 || o.ns == i.ns)
-			if !current && !i.Router && h.observe(i, &o) || changed[o.ns] || changed[0] {
+			newlyObserved := false
+			if !current && !i.Router {
+				newlyObserved = h.observe(i, &o)
+			}
+			if newlyObserved || changed[o.ns] || changed[0] {
 				s.Recheck(i.ID)
 			}
 			s.observed[i.ID] = o

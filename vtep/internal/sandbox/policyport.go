@@ -102,8 +102,12 @@ func floodTo(port, former string) error {
 	set := func(device string, on bool) error {
 		return change(device, "set its flood flag", func(l netlink.Link) error {
 			info, err := linkInfo(l)
-			if err != nil || l.Attrs().MasterIndex == 0 || (info.Get(unix.IFLA_INFO_SLAVE_DATA).Get(unix.IFLA_BRPORT_UNICAST_FLOOD).Number() != 0) == on {
+			if err != nil || l.Attrs().MasterIndex == 0 {
 				return err
+			}
+			floods := info.Get(unix.IFLA_INFO_SLAVE_DATA).Get(unix.IFLA_BRPORT_UNICAST_FLOOD).Number() != 0
+			if floods == on {
+				return nil
 			}
 			return netlink.LinkSetFlood(l, on)
 		})
@@ -151,7 +155,8 @@ func callNetfilter(on bool) error {
 // setConntrackSysctls keeps conntrack from ending flows that would last without it. The timeouts are those of service addresses.
 func setConntrackSysctls() error {
 	for name, value := range map[string]string{"tcp_be_liberal": "1", "tcp_timeout_close_wait": "3600", "udp_timeout_stream": "300"} {
-		if err := os.WriteFile("/proc/sys/net/netfilter/nf_conntrack_"+name, []byte(value), 0); err != nil && !errors.Is(err, os.ErrNotExist) {
+		err := os.WriteFile("/proc/sys/net/netfilter/nf_conntrack_"+name, []byte(value), 0)
+		if err != nil && !errors.Is(err, os.ErrNotExist) {
 			return fmt.Errorf("setting a sysctl of conntrack: %w", err)
 		}
 	}

@@ -307,7 +307,8 @@ func (s *Sandbox) guard(of []*Interface) (written bool, err error) {
 	})
 	if nft.Unsupported(err) {
 		s.host.NoGuard(err)
-		s.host.Log.Warn("cannot keep the containers of this host from spoofing each other; traffic between hosts is still checked", "network", s.cfg.Network, "error", err)
+		s.host.Log.Warn("cannot keep the containers of this host from spoofing each other; traffic between hosts is still checked",
+			"network", s.cfg.Network, "error", err)
 		return false, nil
 	}
 	if err != nil {
