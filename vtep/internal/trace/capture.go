@@ -51,12 +51,12 @@ type CaptureConfig struct {
 	PodName string
 }
 
-// Captured is a packet that a local station has sent or received, or that was dropped here.
+// Captured is a packet that a local endpoint has sent or received, or that was dropped here.
 type Captured struct {
 	Time     time.Time
 	Network  string // "" for a datagram that belongs to none
 	Endpoint string // the container, or the TAP of the host; "" for a packet that was dropped
-	Sent     bool   // sent by that station; for a drop, it was outbound
+	Sent     bool   // sent by that endpoint; for a drop, it was outbound
 	Dropped  forward.DropReason
 	Length   int    // original length in bytes
 	Data     []byte // its first bytes, from Ethernet on
@@ -174,11 +174,12 @@ func (s *session) wait(limit time.Duration) error {
 
 // read passes on a block of a ring, if one is full.
 func (s *session) read(d device, r *ring) error {
+	// A container receives the packets that its port or veth transmits. Only the host's TAP has the endpoint's own direction.
+	isHostTAP := d.sandbox == nil && !s.cfg.Pod.IsValid()
 	return r.Read(func(packets []capture.Packet) error {
 		for _, p := range packets {
 			s.current.Packets = append(s.current.Packets, Captured{
-				// A packet that the port transmits is received by the container.
-				Time: p.Time, Network: d.network.Name, Endpoint: r.endpoint, Sent: p.Sent == (d.sandbox == nil && !s.cfg.Pod.IsValid()), Length: p.Length, Data: p.Data,
+				Time: p.Time, Network: d.network.Name, Endpoint: r.endpoint, Sent: p.Sent == isHostTAP, Length: p.Length, Data: p.Data,
 			})
 		}
 		return s.flush()
@@ -189,26 +190,11 @@ func (s *session) read(d device, r *ring) error {
 func (s *session) follow() error {
 	wanted := map[device]string{}
 	for _, n := range s.host.Networks() {
-		if s.cfg.VNI != 0 && n.Tables.VNI != s.cfg.VNI || s.cfg.SkipSealed && n.Tables.Sealed {
-			continue
-		}
-		if s.cfg.Pod.IsValid() {
-			if veth := n.Routed.Veth(s.cfg.Pod); veth != nil {
-				wanted[device{n.Tables, nil, veth.Name}] = cmp.Or(s.cfg.PodName, s.cfg.Pod.String())
-			}
-			continue
-		}
-		if n.Sandbox == nil && s.cfg.MAC.IsZero() {
-			wanted[device{n.Tables, nil, n.Device}] = n.Device
-		}
-		for _, i := range n.Sandbox.All() {
-			if !i.Router && (s.cfg.MAC.IsZero() || i.MAC == s.cfg.MAC) {
-				wanted[device{n.Tables, n.Sandbox, link.HostEnd(i.ID)}] = displayName(i)
-			}
-		}
+		s.selectDevices(n, wanted)
 	}
 	if most := ringsSize / capture.MinSize; len(wanted) > most {
-		return fmt.Errorf("there are %d containers, and at most %d can be captured at a time: choose a network or an endpoint", len(wanted), most)
+		return fmt.Errorf("there are %d containers, and at most %d can be captured at a time: choose a network or an endpoint",
+			len(wanted), most)
 	}
 	for d, r := range s.rings {
 		s.count(r)
@@ -218,20 +204,47 @@ func (s *session) follow() error {
 		}
 	}
 	for d, endpoint := range wanted {
-		open := func() error { return s.open(d, endpoint, min(ringSize, ringsSize/len(wanted))) }
-		var err error
-		switch {
-		case s.rings[d] != nil:
-		case d.sandbox == nil:
-			err = open()
-		default:
-			err = d.sandbox.Do(open)
+		if s.rings[d] != nil {
+			continue
 		}
+		err := d.inNamespace(func() error { return s.open(d, endpoint, min(ringSize, ringsSize/len(wanted))) })
 		if err != nil && !errors.Is(err, os.ErrClosed) { // ErrClosed: the network was just removed
 			return fmt.Errorf("capture on network %s: %w", d.network.Name, err)
 		}
 	}
 	return nil
+}
+
+// selectDevices adds the devices of a network that the capture selects to wanted, each with the name of its endpoint.
+func (s *session) selectDevices(n Network, wanted map[device]string) {
+	if s.cfg.VNI != 0 && n.Tables.VNI != s.cfg.VNI {
+		return
+	}
+	if s.cfg.SkipSealed && n.Tables.Sealed {
+		return
+	}
+	if s.cfg.Pod.IsValid() {
+		if veth := n.Routed.Veth(s.cfg.Pod); veth != nil {
+			wanted[device{n.Tables, nil, veth.Name}] = cmp.Or(s.cfg.PodName, s.cfg.Pod.String())
+		}
+		return
+	}
+	if n.Sandbox == nil && s.cfg.MAC.IsZero() {
+		wanted[device{n.Tables, nil, n.Device}] = n.Device
+	}
+	for _, i := range n.Sandbox.All() {
+		if !i.Router && (s.cfg.MAC.IsZero() || i.MAC == s.cfg.MAC) {
+			wanted[device{n.Tables, n.Sandbox, link.HostEnd(i.ID)}] = displayName(i)
+		}
+	}
+}
+
+// inNamespace calls f in the network namespace of the device.
+func (d device) inNamespace(f func() error) error {
+	if d.sandbox == nil {
+		return f()
+	}
+	return d.sandbox.Do(f)
 }
 
 // bound reports whether the device still exists. The kernel unbinds a packet socket from a deleted device.
@@ -275,8 +288,11 @@ func (s *session) drops() {
 	}
 }
 
+// wants reports whether the capture selects a dropped frame.
 func (s *session) wants(d *forward.Sample, frame []byte) bool {
-	if n, err := s.host.Network(d.Network); s.cfg.SkipSealed && d.Sealed || s.cfg.VNI != 0 && (err != nil || n.Tables.VNI != s.cfg.VNI) {
+	n, err := s.host.Network(d.Network)
+	otherNetwork := s.cfg.VNI != 0 && (err != nil || n.Tables.VNI != s.cfg.VNI)
+	if otherNetwork || s.cfg.SkipSealed && d.Sealed {
 		return false
 	}
 	if len(frame) < header.EthernetLen {
@@ -288,7 +304,9 @@ func (s *session) wants(d *forward.Sample, frame []byte) bool {
 	if k, _ := flowOf(frame); s.cfg.Pod.IsValid() && k.Client != s.cfg.Pod && k.Server != s.cfg.Pod {
 		return false
 	}
-	if t := header.Ethernet(frame).EtherType(); (t == header.EtherTypeVLAN || t == header.EtherTypeQinQ) && len(frame) >= header.EthernetLen+header.VLANLen {
+	etherType := header.Ethernet(frame).EtherType()
+	tagged := etherType == header.EtherTypeVLAN || etherType == header.EtherTypeQinQ
+	if tagged && len(frame) >= header.EthernetLen+header.VLANLen {
 		const at = header.EthernetLen - 2
 		frame = slices.Concat(frame[:at], frame[at+header.VLANLen:]) // as the kernel does before it runs a filter
 	}

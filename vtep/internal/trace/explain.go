@@ -74,62 +74,86 @@ func (h *Host) Depart(network, id string, p Packet) (*Departure, error) {
 	if !c.Up && c.Master == "" {
 		return d, nil
 	}
-	from, forwards := p.Src, p.Src.IsValid() && c.Inside.Interface == n.Routed.Spec().Device // then Pass has checked the firewall
+	reachesBridge, err := h.routeInContainer(d, n, ns, p)
+	if err != nil {
+		return nil, err
+	}
+	if !reachesBridge {
+		return d, nil
+	}
+	p.Src = d.Way.Src
+	return d, h.forwardFromBridge(d, n, p)
+}
+
+// routeInContainer records the container's route and firewall verdict in d. It reports whether the route leads to the network's bridge.
+func (h *Host) routeInContainer(d *Departure, n Network, ns *link.Namespace, p Packet) (reachesBridge bool, err error) {
+	c := &d.Container
+	// The host forwards a pod's packet through its device on a routed network. The source is then not a local address.
+	forwards := p.Src.IsValid() && c.Inside.Interface == n.Routed.Spec().Device
+	from := p.Src
 	if forwards {
 		from = netip.Addr{}
 	}
 	d.Way, d.NoWay = ns.WayTo(from, p.Dst)
 	if d.NoWay != nil || d.Way.Here {
-		return d, nil
+		return false, nil
 	}
 	p.Src = cmp.Or(p.Src, d.Way.Src)
 	if !p.Src.IsValid() {
 		d.NoWay = errors.New("its interface has no address to send from")
-		return d, nil
+		return false, nil
 	}
 	d.Way.Src = p.Src
+
+	request := p.between("", d.Way.Device)
 	if forwards {
-		d.Stack.Request.Packet = p.between("", d.Way.Device)
-	} else if err := ns.Do(func() error { d.Stack = readStack(p.between("", d.Way.Device)); return nil }); err != nil {
-		return nil, err
-	}
-	if c.Veth != "" && d.Way.Device == c.Inside.Interface {
-		d.HostDevice = c.Veth
-		return d, nil
-	}
-	if d.Way.Device != c.Inside.Interface && d.Way.Device != c.Master {
-		d.Sibling = h.find(func(a attachment.Attached) bool { return a.NetNS == c.NetNS && a.Interface == d.Way.Device })
-		if d.Sibling == "" {
-			d.HostDevice = hostEnd(ns, d.Way.Device)
+		d.Stack.Request.Packet = request // Pass has checked the firewall
+	} else {
+		err := ns.Do(func() error {
+			d.Stack = readStack(request)
+			return nil
+		})
+		if err != nil {
+			return false, err
 		}
-		return d, nil
 	}
+
+	if c.Veth != "" && d.Way.Device == c.Inside.Interface { // a pod sends to its host
+		d.HostDevice = c.Veth
+		return false, nil
+	}
+	if d.Way.Device == c.Inside.Interface || d.Way.Device == c.Master {
+		return true, nil
+	}
+	d.Sibling = h.find(func(a attachment.Attached) bool { return a.NetNS == c.NetNS && a.Interface == d.Way.Device })
+	if d.Sibling == "" {
+		d.HostDevice = hostEnd(ns, d.Way.Device)
+	}
+	return false, nil
+}
+
+// forwardFromBridge records in d how the next hop is resolved, and where the frame then goes.
+func (h *Host) forwardFromBridge(d *Departure, n Network, p Packet) (err error) {
+	c := &d.Container
 	d.Owner, _ = n.Tables.Neighbors.Lookup(d.Way.NextHop)
 	d.MAC = d.Way.MAC
 	if d.MAC.IsZero() {
 		d.Asks = true
 		d.MAC, d.Unanswered = h.resolve(n, c.Inside.MAC, p.Src, d.Way.NextHop)
 		if d.Unanswered != forward.NotDropped {
-			return d, nil
+			return nil
 		}
 	}
 	d.Packet = p.Bytes(0)
 	t := h.Tables.TryLeave(n.Tables, inFrame(c.Inside.MAC, d.MAC, d.Packet), h.Port)
 	d.Reason = t.Reason
 	if t.Reason == forward.DestinationLocal {
-		// A packet for the gateway's MAC address goes to the gateway interface, unless it is for the bridge itself.
-		routed := d.MAC == n.Tables.GatewayMAC && !slices.Contains(n.Gateways, p.Dst) && !slices.Contains(sandbox.Resolvers(), p.Dst)
-		if to := n.Sandbox.Find(func(i *sandbox.Interface) bool { return i.MAC == d.MAC || routed && i.Router }); to != nil {
-			d.Here = to.ID
-			if to.Router {
-				d.HostPort = to.Device
-			}
-		}
-		return d, nil
+		d.findLocalReceiver(n, p.Dst)
+		return nil
 	}
 	d.Uplink, err = n.Sandbox.PortState(n.Device)
 	if err != nil || len(t.VTEPs) == 0 {
-		return d, err
+		return err
 	}
 	for _, id := range t.VTEPs {
 		d.Peers = append(d.Peers, h.Tables.VTEP(id).Name)
@@ -137,7 +161,22 @@ func (h *Host) Depart(network, id string, p Packet) (*Departure, error) {
 	d.Outgoing, d.Sealed, d.Source = t.Datagrams[0], t.Sealed, h.Source(t.VTEPs[0])
 	d.Largest = min(c.Inside.MTU, d.Way.MTU)
 	d.LargeReason = h.Tables.TryLeave(n.Tables, inFrame(c.Inside.MAC, d.MAC, p.Bytes(d.Largest)), h.Port).Reason
-	return d, nil
+	return nil
+}
+
+// findLocalReceiver sets Here and HostPort for a frame that stays on this host.
+func (d *Departure) findLocalReceiver(n Network, dst netip.Addr) {
+	// A packet for the gateway's MAC address goes to the gateway interface, unless it is for the bridge itself.
+	forBridge := slices.Contains(n.Gateways, dst) || slices.Contains(sandbox.Resolvers(), dst)
+	routed := d.MAC == n.Tables.GatewayMAC && !forBridge
+	to := n.Sandbox.Find(func(i *sandbox.Interface) bool { return i.MAC == d.MAC || routed && i.Router })
+	if to == nil {
+		return
+	}
+	d.Here = to.ID
+	if to.Router {
+		d.HostPort = to.Device
+	}
 }
 
 // resolve returns the answer to a container's ARP or ND request, or why there is none.
@@ -215,7 +254,8 @@ func (h *Host) Deliver(a *Arrival, network, id string, packet []byte) error {
 	return err
 }
 
-// container inspects the container of an endpoint. The ID of a pod is its address. The caller closes the namespace, unless the container is lost.
+// container inspects the container of an endpoint. The ID of a pod is its address.
+// The caller closes the namespace, unless the container is lost.
 func (h *Host) container(network, id string) (Network, *link.Namespace, Container, error) {
 	n, err := h.Network(network)
 	if err != nil {

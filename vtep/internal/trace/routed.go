@@ -105,13 +105,18 @@ func (p *Passage) blame(q firewall.Packet) (err error) {
 		}
 	case !strings.HasPrefix(gateway, ruleset.DevicePrefix) || r.Rule.Base.Hook != firewall.Forward:
 	case p.Led.IsValid() && strings.HasPrefix(q.Out, ruleset.DevicePrefix):
-		allow := fix.At(r.Rule).Allow(fix.Host(), fix.Rule{In: firewalls.AnyGateway, State: fix.DNAT}, fix.Rule{Out: firewalls.AnyGateway, State: fix.DNAT})
-		if protocol := map[byte]string{unix.IPPROTO_TCP: "tcp", unix.IPPROTO_UDP: "udp"}[q.Protocol]; len(allow.Commands) == 0 && protocol != "" { // firewalld cannot match DNAT
-			allow = fix.At(r.Rule).Allow(fix.Host(), fix.Rule{Dst: fix.Hosts([]netip.Addr{p.Led.Addr()}), Protocol: protocol, Port: p.Led.Port(), Via: q.In})
+		allow := fix.At(r.Rule).Allow(fix.Host(),
+			fix.Rule{In: firewalls.AnyGateway, State: fix.DNAT},
+			fix.Rule{Out: firewalls.AnyGateway, State: fix.DNAT})
+		protocol := map[byte]string{unix.IPPROTO_TCP: "tcp", unix.IPPROTO_UDP: "udp"}[q.Protocol]
+		if len(allow.Commands) == 0 && protocol != "" { // firewalld cannot match DNAT
+			byDestination := fix.Rule{Dst: fix.Hosts([]netip.Addr{p.Led.Addr()}), Protocol: protocol, Port: p.Led.Port(), Via: q.In}
+			allow = fix.At(r.Rule).Allow(fix.Host(), byDestination)
 		}
 		p.Obstacles = []string{fmt.Sprint("the firewall drops traffic to published ports of containers: ", allow)}
 	default:
-		p.Obstacles, err = firewalls.GatewayObstacles(firewalls.Gateway{Device: gateway, Subnets: []netip.Prefix{netip.PrefixFrom(container, container.BitLen())}})
+		subnets := []netip.Prefix{netip.PrefixFrom(container, container.BitLen())}
+		p.Obstacles, err = firewalls.GatewayObstacles(firewalls.Gateway{Device: gateway, Subnets: subnets})
 	}
 	return err
 }

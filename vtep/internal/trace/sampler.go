@@ -72,7 +72,8 @@ func (s *sampler) draw(every uint32) {
 		{Code: unix.BPF_RET | unix.BPF_K, K: math.MaxUint32}, // whole, so that its length is known
 		{Code: unix.BPF_RET | unix.BPF_K},
 	}
-	if unix.SetsockoptSockFprog(s.fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(program)), Filter: &program[0]}) == nil {
+	filter := &unix.SockFprog{Len: uint16(len(program)), Filter: &program[0]}
+	if unix.SetsockoptSockFprog(s.fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, filter) == nil {
 		s.every = every
 	}
 }

@@ -37,7 +37,10 @@ var (
 
 // between returns p as a firewall sees it. Without a device, that end is local.
 func (p *Packet) between(in, out string) firewall.Packet {
-	return firewall.Packet{In: in, Out: out, Src: p.Src, Dst: p.Dst, Protocol: p.Protocol, SrcPort: p.SrcPort, DstPort: p.DstPort, FromLocal: in == "", ToLocal: out == ""}
+	return firewall.Packet{
+		In: in, Out: out, Src: p.Src, Dst: p.Dst, Protocol: p.Protocol, SrcPort: p.SrcPort, DstPort: p.DstPort,
+		FromLocal: in == "", ToLocal: out == "",
+	}
 }
 
 // The functions below act in the namespace of the calling thread.
@@ -76,24 +79,32 @@ func opaqueDevice(name string, arp bool) (out []string) {
 	}
 	if a := device.Attrs(); a.Xdp != nil && a.Xdp.Attached {
 		out = append(out, "an XDP program on "+name)
-	} else if a.RawFlags&unix.IFF_NOARP != 0 || arp && max(sysctl("ipv4/conf/all/arp_ignore"), sysctl("ipv4/conf/"+name+"/arp_ignore")) == "8" {
+	} else if a.RawFlags&unix.IFF_NOARP != 0 || arp && ignoresARP(name) {
 		out = append(out, "ARP turned off on "+name)
 	}
 	qdiscs, _ := netlink.QdiscList(device)
 	for _, q := range qdiscs {
 		s := q.Attrs().Statistics
-		if slices.Contains([]string{"netem", "blackhole", "ingress", "clsact"}, q.Type()) || s != nil && s.Queue != nil && s.Basic != nil && s.Queue.Drops > s.Basic.Packets {
+		mayDrop := slices.Contains([]string{"netem", "blackhole", "ingress", "clsact"}, q.Type())
+		dropsMost := s != nil && s.Queue != nil && s.Basic != nil && s.Queue.Drops > s.Basic.Packets
+		if mayDrop || dropsMost {
 			out = append(out, fmt.Sprintf("the tc qdisc %s on %s", q.Type(), name))
 		}
 	}
 	return out
 }
 
+// ignoresARP reports whether the sysctl arp_ignore suppresses all ARP replies on a device.
+func ignoresARP(device string) bool {
+	return max(sysctl("ipv4/conf/all/arp_ignore"), sysctl("ipv4/conf/"+device+"/arp_ignore")) == "8"
+}
+
 func opaqueRouting(p firewall.Packet) (out []string) {
 	family := nl.GetIPFamily(p.Dst.AsSlice())
 	rules, _ := netlink.RuleList(family)
 	if slices.ContainsFunc(rules, func(r netlink.Rule) bool {
-		return r.Protocol != balance.ReplyProtocol && (r.IPProto != 0 || r.Dport != nil || r.Sport != nil || r.UIDRange != nil)
+		bySocket := r.IPProto != 0 || r.Dport != nil || r.Sport != nil || r.UIDRange != nil
+		return bySocket && r.Protocol != balance.ReplyProtocol
 	}) {
 		out = append(out, "routing rules by protocol, port or user (`ip rule`)")
 	}
@@ -111,7 +122,10 @@ func opaqueRouting(p firewall.Packet) (out []string) {
 func (s *Stack) listens() bool {
 	p := s.Request.Packet
 	if p.Protocol == header.ProtoICMP {
-		return sysctl(map[bool]string{true: "ipv4/icmp_echo_ignore_all", false: "ipv6/icmp/echo_ignore_all"}[p.Dst.Is4()]) != "1"
+		if p.Dst.Is4() {
+			return sysctl("ipv4/icmp_echo_ignore_all") != "1"
+		}
+		return sysctl("ipv6/icmp/echo_ignore_all") != "1"
 	}
 	at := netip.AddrPortFrom(p.Dst, p.DstPort)
 	s.Listeners, _ = holders.Listeners(p.Protocol)
@@ -124,7 +138,11 @@ func (s *Stack) listens() bool {
 // hostEnd returns the host device that receives the traffic of a container's veth, such as docker_gwbridge, or "".
 func hostEnd(ns *link.Namespace, name string) string {
 	var inner netlink.Link
-	if ns.Do(func() (err error) { inner, err = netlink.LinkByName(name); return err }) != nil || inner.Type() != "veth" || inner.Attrs().NetNsID < 0 {
+	err := ns.Do(func() (err error) {
+		inner, err = netlink.LinkByName(name)
+		return err
+	})
+	if err != nil || inner.Type() != "veth" || inner.Attrs().NetNsID < 0 {
 		return ""
 	}
 	outer, err := netlink.LinkByIndex(inner.Attrs().ParentIndex)

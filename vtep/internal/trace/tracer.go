@@ -131,7 +131,9 @@ func (p *Packet) filter() []bpf.Instruction {
 	}
 	var out []bpf.Instruction
 	for i, f := range fields {
-		out = append(out, bpf.LoadAbsolute{Off: uint32(f.offset), Size: f.size}, bpf.JumpIf{Cond: bpf.JumpEqual, Val: f.value, SkipFalse: uint8(2*(len(fields)-i) - 1)})
+		out = append(out,
+			bpf.LoadAbsolute{Off: uint32(f.offset), Size: f.size},
+			bpf.JumpIf{Cond: bpf.JumpEqual, Val: f.value, SkipFalse: uint8(2*(len(fields)-i) - 1)})
 	}
 	return append(out, bpf.RetConstant{Val: 1 << 16}, bpf.RetConstant{Val: 0})
 }
