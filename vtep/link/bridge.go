@@ -160,7 +160,8 @@ func (r *repair) addresses(l netlink.Link, want Bridge) {
 			if err != nil {
 				return err
 			}
-			if err := netlink.RouteReplace(&netlink.Route{LinkIndex: l.Attrs().Index, Dst: defaultPrefix(a), Scope: netlink.SCOPE_LINK}); err != nil {
+			onLink := &netlink.Route{LinkIndex: l.Attrs().Index, Dst: defaultPrefix(a), Scope: netlink.SCOPE_LINK}
+			if err := netlink.RouteReplace(onLink); err != nil {
 				return fmt.Errorf("device %q: add an on-link default route: %w", SandboxBridge, err)
 			}
 			return nil
@@ -197,7 +198,9 @@ func (r *repair) port(l netlink.Link, want Port, further []addr.MAC) {
 	a := l.Attrs()
 	of := " of " + want.Device
 	r.do(a.MTU == want.MTU, "MTU"+of, func() error { return SetMTU(want.Device, want.MTU) })
-	r.do(want.TxQueueLen == 0 || a.TxQLen == want.TxQueueLen, "queue length"+of, func() error { return SetTxQueueLen(want.Device, want.TxQueueLen) })
+	r.do(want.TxQueueLen == 0 || a.TxQLen == want.TxQueueLen, "queue length"+of, func() error {
+		return SetTxQueueLen(want.Device, want.TxQueueLen)
+	})
 	if want.GSOMaxSize != 0 && a.GSOMaxSize != uint32(want.GSOMaxSize) {
 		// The setting only affects performance.
 		if err := SetGSOMaxSize(want.Device, want.GSOMaxSize); !errors.Is(err, ErrNoGSOMaxSize) {
@@ -307,7 +310,8 @@ func setSysctls(device string, all ...sysctlValue) error {
 			err = root.WriteFile(rest, []byte(v.value), 0)
 		}
 		if err != nil && !errors.Is(err, os.ErrNotExist) {
-			return fmt.Errorf("set the sysctl %s to %s: %w: let this process write to /proc/sys", strings.ReplaceAll(name, "/", "."), v.value, err)
+			return fmt.Errorf("set the sysctl %s to %s: %w: let this process write to /proc/sys",
+				strings.ReplaceAll(name, "/", "."), v.value, err)
 		}
 	}
 	return nil

@@ -86,7 +86,9 @@ func rename(l netlink.Link, name string) error {
 func (r *repair) setMTU(l netlink.Link, v Veth) {
 	a := l.Attrs()
 	r.do(a.MTU == v.MTU, "MTU of "+a.Name, func() error { return SetMTU(a.Name, v.MTU) })
-	r.do(v.TxQueueLen == 0 || a.TxQLen == v.TxQueueLen, "queue length of "+a.Name, func() error { return SetTxQueueLen(a.Name, v.TxQueueLen) })
+	r.do(v.TxQueueLen == 0 || a.TxQLen == v.TxQueueLen, "queue length of "+a.Name, func() error {
+		return SetTxQueueLen(a.Name, v.TxQueueLen)
+	})
 	if a.GSOMaxSize != uint32(v.GSOMaxSize) {
 		r.fail(setGSOMaxSize(a.Name, v.GSOMaxSize)) // not counted as a repair: some kernels ignore it
 	}
@@ -145,21 +147,25 @@ func (r *repair) ownAddresses(l netlink.Link, v Veth, made bool) {
 			r.fail(setSysctl(conf+"disable_ipv6", "0"))
 		}
 		// The container may have moved the address to another device, such as a macvlan on top.
-		r.do(hasAddress(have, l, p) || !made && hasElsewhere(have, l, p.Addr()), addressOf(p, name), func() error { return AddAddress(name, p) })
+		present := hasAddress(have, l, p) || !made && hasElsewhere(have, l, p.Addr())
+		r.do(present, addressOf(p, name), func() error { return AddAddress(name, p) })
 	}
 	isOwn := func(a netlink.Addr) bool {
 		return a.LinkIndex == l.Attrs().Index && a.IP.To4() == nil && a.IP.IsLinkLocalUnicast()
 	}
 	if !made && slices.ContainsFunc(v.Addresses, func(p netip.Prefix) bool { return p.Addr().Is6() && carries(v.MTU, p.Addr()) }) {
 		// The kernel generates the link-local address only when the interface comes up.
-		r.do(slices.ContainsFunc(have, isOwn), addressOf(linkLocal(v.MAC), name), func() error { return AddAddress(name, linkLocal(v.MAC)) })
+		r.do(slices.ContainsFunc(have, isOwn), addressOf(linkLocal(v.MAC), name), func() error {
+			return AddAddress(name, linkLocal(v.MAC))
+		})
 	}
 }
 
 // linkLocal derives the link-local address from a MAC (RFC 4291, appendix A).
 func linkLocal(m addr.MAC) netip.Prefix {
 	const local, bits = 2, 64
-	return netip.PrefixFrom(netip.AddrFrom16([16]byte{0: 0xfe, 1: 0x80, 8: m[0] ^ local, 9: m[1], 10: m[2], 11: 0xff, 12: 0xfe, 13: m[3], 14: m[4], 15: m[5]}), bits)
+	address := [16]byte{0: 0xfe, 1: 0x80, 8: m[0] ^ local, 9: m[1], 10: m[2], 11: 0xff, 12: 0xfe, 13: m[3], 14: m[4], 15: m[5]}
+	return netip.PrefixFrom(netip.AddrFrom16(address), bits)
 }
 
 func addressOf(p netip.Prefix, name string) string { return fmt.Sprintf("address %v of %s", p, name) }

@@ -50,7 +50,12 @@ func dropFormerRoutes(l netlink.Link, v Veth, routes []netlink.Route) error {
 		r := &routes[i]
 		g, ok := netip.AddrFromSlice(r.Gw)
 		g = g.Unmap()
-		if !ok || !isDefault(r) || slices.Contains(v.Gateways, g) || r.Protocol != routeProtocol && !slices.Contains(v.Former, g) {
+		if !ok || !isDefault(r) {
+			continue
+		}
+		ours := r.Protocol == routeProtocol || slices.Contains(v.Former, g)
+		stillWanted := slices.Contains(v.Gateways, g)
+		if !ours || stillWanted {
 			continue
 		}
 		if err := removeDefaultRoute(l, r); err != nil {
@@ -87,7 +92,9 @@ func (r *repair) gateway(l netlink.Link, g netip.Addr, metric int, added bool, o
 }
 
 func addDefaultRoute(l netlink.Link, g netip.Addr, metric int) error {
-	err := netlink.RouteAdd(&netlink.Route{LinkIndex: l.Attrs().Index, Dst: defaultPrefix(g), Gw: g.AsSlice(), Protocol: routeProtocol, Priority: metric})
+	err := netlink.RouteAdd(&netlink.Route{
+		LinkIndex: l.Attrs().Index, Dst: defaultPrefix(g), Gw: g.AsSlice(), Protocol: routeProtocol, Priority: metric,
+	})
 	if err != nil {
 		return fmt.Errorf("device %q: add a default route via %v: %w", l.Attrs().Name, g, err)
 	}

@@ -55,7 +55,10 @@ func (d *GRODevice) open(queues int) error {
 		d.Inside, d.Outside = l.Attrs().Index, l.Attrs().ParentIndex
 		// A veth applies GRO only if its peer has TSO off (veth_skb_is_eligible_for_gro).
 		return prepareGROEnd(l, map[string]bool{
-			"tx-tcp-segmentation": false, "tx-tcp6-segmentation": false, "tx-tcp-ecn-segmentation": false, "tx-tcp-mangleid-segmentation": false,
+			"tx-tcp-segmentation":          false,
+			"tx-tcp6-segmentation":         false,
+			"tx-tcp-ecn-segmentation":      false,
+			"tx-tcp-mangleid-segmentation": false,
 		})
 	})
 	if err != nil {

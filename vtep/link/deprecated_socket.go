@@ -47,7 +47,12 @@ type Buffer struct {
 //
 // Deprecated: no program of this module uses it.
 func ReceiveBuffer(from, to netip.AddrPort) (Buffer, error) {
-	q := &socketQuery{Family: uint8(familyOf(to.Addr())), Protocol: unix.IPPROTO_UDP, Attributes: 1 << (netlink.INET_DIAG_SKMEMINFO - 1), States: ^uint32(0)}
+	q := &socketQuery{
+		Family:     uint8(familyOf(to.Addr())),
+		Protocol:   unix.IPPROTO_UDP,
+		Attributes: 1 << (netlink.INET_DIAG_SKMEMINFO - 1),
+		States:     ^uint32(0),
+	}
 	q.Cookie = [2]uint32{^uint32(0), ^uint32(0)} // INET_DIAG_NOCOOKIE
 	binary.BigEndian.PutUint16(q.FromPort[:], from.Port())
 	binary.BigEndian.PutUint16(q.ToPort[:], to.Port())
@@ -71,7 +76,10 @@ func ReceiveBuffer(from, to netip.AddrPort) (Buffer, error) {
 			return Buffer{}, fmt.Errorf("parsing the sock_diag reply for the UDP socket at %v: %w", to, err)
 		}
 		if v := attrs[netlink.INET_DIAG_SKMEMINFO].Value; len(v) >= receiveBufferAt+4 {
-			return Buffer{Size: int(binary.NativeEndian.Uint32(v[receiveBufferAt:])), Queued: int(binary.NativeEndian.Uint32(v[queuedAt:]))}, nil
+			return Buffer{
+				Size:   int(binary.NativeEndian.Uint32(v[receiveBufferAt:])),
+				Queued: int(binary.NativeEndian.Uint32(v[queuedAt:])),
+			}, nil
 		}
 	}
 	return Buffer{}, nil

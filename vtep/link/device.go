@@ -172,7 +172,8 @@ func getLink(dev string) (netlink.Link, error) {
 		defer unix.Close(fd)
 		_, _ = unix.Write(fd, req.Serialize()) // the kernel answers within the call, or the read fails
 		answer := make([]byte, 4096)
-		if n, _ := unix.Read(fd, answer); n > unix.SizeofNlMsghdr && n < len(answer) && nl.NativeEndian().Uint16(answer[4:]) == unix.RTM_NEWLINK {
+		n, _ := unix.Read(fd, answer)
+		if n > unix.SizeofNlMsghdr && n < len(answer) && nl.NativeEndian().Uint16(answer[4:]) == unix.RTM_NEWLINK {
 			return netlink.LinkDeserialize(nil, answer[unix.SizeofNlMsghdr:n])
 		}
 	}

@@ -40,7 +40,9 @@ func FilterBySource() (devices []string) {
 	all, _ := os.ReadDir("/proc/sys/" + conf)
 	for _, d := range all {
 		// The larger of the two values counts.
-		if n := d.Name(); n != "all" && n != "default" && n != "lo" && max(sysctl(conf+"all/rp_filter"), sysctl(conf+n+"/rp_filter")) == strict {
+		n := d.Name()
+		ordinary := n != "all" && n != "default" && n != "lo"
+		if ordinary && max(sysctl(conf+"all/rp_filter"), sysctl(conf+n+"/rp_filter")) == strict {
 			devices = append(devices, n)
 		}
 	}

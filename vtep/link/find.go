@@ -121,7 +121,8 @@ func (s *Sandbox) survivors(vni addr.VNI, known map[string]bool) (out []Survivor
 			return fmt.Errorf("list the devices of bridge namespace %s: %w", s.name, err)
 		}
 		for _, l := range links {
-			if id, ok := strings.CutPrefix(l.Attrs().Alias, endpointMark); ok && !known[id] && l.Attrs().Name == HostEnd(id) && l.Attrs().NetNsID >= 0 {
+			id, ok := strings.CutPrefix(l.Attrs().Alias, endpointMark)
+			if ok && !known[id] && l.Attrs().Name == HostEnd(id) && l.Attrs().NetNsID >= 0 {
 				in[l.Attrs().NetNsID] = append(in[l.Attrs().NetNsID], id)
 				peers[id] = l.Attrs().ParentIndex
 			}

@@ -22,38 +22,17 @@ func (n *Namespace) ForeignUplinks() (names []string, err error) {
 		return nil, err
 	}
 	defer host.Close()
+	var physical int
 	var parents []int
-	err = n.Do(func() error {
-		routes, err := nldump.Retry(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
-		if err != nil {
-			return err
-		}
-		for _, r := range routes {
-			index := r.LinkIndex
-			if len(r.MultiPath) > 0 {
-				index = r.MultiPath[0].LinkIndex
-			}
-			if index == 0 || !isDefault(&r) {
-				continue
-			}
-			l, err := netlink.LinkByIndex(index) // makes the kernel assign an nsid to the peer's namespace
-			if err != nil {
-				return err
-			}
-			number, err := netlink.GetNetNsIdByFd(host.fd)
-			switch a := l.Attrs(); {
-			case err != nil:
-				return err
-			case l.Type() == "device" && a.Flags&net.FlagLoopback == 0:
-				names = append(names, "")
-			case number >= 0 && a.NetNsID == number && a.ParentIndex > 0:
-				parents = append(parents, a.ParentIndex)
-			}
-		}
-		return nil
+	err = n.Do(func() (err error) {
+		physical, parents, err = foreignDefaultRoutes(host)
+		return err
 	})
 	if err != nil {
 		return nil, fmt.Errorf("read the default routes of %s: %w", n.path, err)
+	}
+	for range physical {
+		names = append(names, "")
 	}
 	for _, index := range parents {
 		l, err := netlink.LinkByIndex(index)
@@ -66,4 +45,37 @@ func (n *Namespace) ForeignUplinks() (names []string, err error) {
 		names = append(names, l.Attrs().Name)
 	}
 	return names, nil
+}
+
+// foreignDefaultRoutes reads the default routes of the calling thread's namespace. It counts those through physical devices. For each
+// route through a device whose peer or parent is in host, it returns the index of that peer or parent.
+func foreignDefaultRoutes(host *Namespace) (physical int, parents []int, err error) {
+	routes, err := nldump.Retry(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
+	if err != nil {
+		return 0, nil, err
+	}
+	for _, r := range routes {
+		index := r.LinkIndex
+		if len(r.MultiPath) > 0 {
+			index = r.MultiPath[0].LinkIndex
+		}
+		if index == 0 || !isDefault(&r) {
+			continue
+		}
+		l, err := netlink.LinkByIndex(index) // makes the kernel assign an nsid to the peer's namespace
+		if err != nil {
+			return 0, nil, err
+		}
+		hostID, err := netlink.GetNetNsIdByFd(host.fd)
+		if err != nil {
+			return 0, nil, err
+		}
+		switch a := l.Attrs(); {
+		case l.Type() == "device" && a.Flags&net.FlagLoopback == 0:
+			physical++
+		case hostID >= 0 && a.NetNsID == hostID && a.ParentIndex > 0:
+			parents = append(parents, a.ParentIndex)
+		}
+	}
+	return physical, parents, nil
 }

@@ -86,7 +86,7 @@ func (s *Sandbox) Resize(netns string, v Veth) (out Connected, err error) {
 			r := repair{}
 			r.setMTU(l, v)
 			if path == netns {
-				r.given(l, v, &out)
+				r.runtimeConfig(l, v, &out)
 			}
 			out.Repaired = r.done
 			return r.err
@@ -99,8 +99,8 @@ func (s *Sandbox) Resize(netns string, v Veth) (out Connected, err error) {
 // toolMetric is the highest default metric of a route added by a container runtime (IP6_RT_PRIO_USER).
 const toolMetric = 1024
 
-// given compares the interface with the runtime's configuration. The first call only records the current state.
-func (r *repair) given(l netlink.Link, v Veth, out *Connected) {
+// runtimeConfig compares the interface with the runtime's configuration. The first call only records the current state.
+func (r *repair) runtimeConfig(l netlink.Link, v Veth, out *Connected) {
 	a := l.Attrs()
 	out.Given = v.Given
 	if a.RawFlags&unix.IFF_UP == 0 {
@@ -130,42 +130,59 @@ func (r *repair) given(l netlink.Link, v Veth, out *Connected) {
 		extra.onLink(l, to, toolMetric+a.Index, v.MTU, routes)
 	}
 	r.fail(extra.err)
-	lacks := repair{dryRun: !v.Again}
+
+	// The runtime may be changing the interface. So missing configuration is only noted at first, and restored if v.Again is set.
+	missing := repair{dryRun: !v.Again}
+	missing.runtimeAddresses(l, v, have, routes)
+	if err := missing.runtimeGateways(l, v, out); err != nil {
+		r.fail(err)
+		return
+	}
+	r.fail(missing.err)
+	out.Lacks = missing.dryRun && len(missing.done) > 0
+	if !out.Lacks {
+		r.done = append(r.done, missing.done...)
+	}
+}
+
+// runtimeAddresses restores the addresses that the runtime assigned, and the routes to their subnets.
+func (r *repair) runtimeAddresses(l netlink.Link, v Veth, have []netlink.Addr, routes []netlink.Route) {
+	name := l.Attrs().Name
 	for _, p := range v.Given.Addresses {
 		if !carries(v.MTU, p.Addr()) || hasElsewhere(have, l, p.Addr()) {
 			continue
 		}
-		is := hasAddress(have, l, p)
-		lacks.do(is, addressOf(p, a.Name), func() error { return AddAddress(a.Name, p) })
-		if is { // otherwise adding the address creates the route
-			lacks.subnet(l, p, v.MTU, routes)
+		present := hasAddress(have, l, p)
+		r.do(present, addressOf(p, name), func() error { return AddAddress(name, p) })
+		if present { // otherwise adding the address creates the route
+			r.subnet(l, p, v.MTU, routes)
 		}
 	}
+}
+
+// runtimeGateways records the next hops of the interface's default routes in out. If the container has no default route in an
+// address family, it restores the route that was recorded before.
+func (r *repair) runtimeGateways(l netlink.Link, v Veth, out *Connected) error {
 	out.Given.Gateways = nil
 	for _, family := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
 		d, err := defaultRoute(family)
 		if err != nil {
-			r.fail(err)
-			return
+			return err
 		}
 		if d != nil { // the runtime may have chosen another interface
-			if g, ok := netip.AddrFromSlice(d.Gw); ok && d.LinkIndex == a.Index {
+			if g, ok := netip.AddrFromSlice(d.Gw); ok && d.LinkIndex == l.Attrs().Index {
 				out.Given.Gateways = append(out.Given.Gateways, g.Unmap())
 			}
 			continue
 		}
 		for _, g := range v.Given.Gateways {
 			if g.Is4() == family.Is4() {
-				lacks.gateway(l, g, 0, false, out) // with the default metric, like the runtime
+				r.gateway(l, g, 0, false, out) // with the default metric, like the runtime
 				out.Given.Gateways = append(out.Given.Gateways, g)
 			}
 		}
 	}
-	r.fail(lacks.err)
-	out.Lacks = lacks.dryRun && len(lacks.done) > 0
-	if !out.Lacks {
-		r.done = append(r.done, lacks.done...)
-	}
+	return nil
 }
 
 // ErrMoved means that the container's end of a veth is in another namespace.

@@ -135,7 +135,8 @@ func (w *Way) neighbor(device int) error {
 	if err != nil {
 		return fmt.Errorf("list the neighbour table: %w", err)
 	}
-	const known = netlink.NUD_PERMANENT | netlink.NUD_NOARP | netlink.NUD_REACHABLE | netlink.NUD_STALE | netlink.NUD_DELAY | netlink.NUD_PROBE
+	const known = netlink.NUD_PERMANENT | netlink.NUD_NOARP | netlink.NUD_REACHABLE |
+		netlink.NUD_STALE | netlink.NUD_DELAY | netlink.NUD_PROBE
 	for _, n := range all {
 		if n.IP.Equal(net.IP(w.NextHop.AsSlice())) && n.State&known != 0 && len(n.HardwareAddr) == len(w.MAC) {
 			w.MAC, w.Stated = addr.MAC(n.HardwareAddr), n.State&(netlink.NUD_PERMANENT|netlink.NUD_NOARP) != 0

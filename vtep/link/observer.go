@@ -119,7 +119,8 @@ func subscribeAllNSIDs(groups uint32) (*nsidSocket, error) {
 	raw, err := f.SyscallConn()
 	if err == nil {
 		cerr := raw.Control(func(fd uintptr) {
-			err = os.NewSyscallError("setsockopt(NETLINK_LISTEN_ALL_NSID)", unix.SetsockoptInt(int(fd), unix.SOL_NETLINK, unix.NETLINK_LISTEN_ALL_NSID, 1))
+			failed := unix.SetsockoptInt(int(fd), unix.SOL_NETLINK, unix.NETLINK_LISTEN_ALL_NSID, 1)
+			err = os.NewSyscallError("setsockopt(NETLINK_LISTEN_ALL_NSID)", failed)
 		})
 		err = errors.Join(cerr, err)
 	}

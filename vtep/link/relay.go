@@ -66,12 +66,19 @@ func (s *Sandbox) AdoptRelay(vni addr.VNI) (*Relay, error) {
 	}
 	_ = s.Do(func() error { // after an error r stays incomplete
 		inside, err := netlink.LinkByName(relayInside)
-		if err == nil && inside.Attrs().ParentIndex == outside.Attrs().Index && inside.Attrs().Index == outside.Attrs().ParentIndex && inside.Attrs().MTU == relayMTU {
-			r.Inside, r.Outside = inside.Attrs().Index, outside.Attrs().Index
+		if err != nil {
+			return err
 		}
-		return err
+		in, out := inside.Attrs(), outside.Attrs()
+		arePeers := in.ParentIndex == out.Index && in.Index == out.ParentIndex
+		if arePeers && in.MTU == relayMTU {
+			r.Inside, r.Outside = in.Index, out.Index
+		}
+		return nil
 	})
-	if a := outside.Attrs(); r.Inside == 0 || a.Alias != relayAlias(vni) || a.MTU != relayMTU || a.GSOMaxSegs != 1 || !Connects(r.Outside) {
+	a := outside.Attrs()
+	configured := a.Alias == relayAlias(vni) && a.MTU == relayMTU && a.GSOMaxSegs == 1
+	if r.Inside == 0 || !configured || !Connects(r.Outside) {
 		return s.OpenRelay(vni)
 	}
 	return r, nil
@@ -120,7 +127,8 @@ func (s *Sandbox) addRelay(name string) error {
 		if who := nameOwner(name); who != "" {
 			return fmt.Errorf("device %q: make it: %s", name, who)
 		}
-		return fmt.Errorf("device %q of bridge namespace %s: make it: another device has the name: remove it: ip -n %s link delete %s", relayInside, s.name, s.name, relayInside)
+		return fmt.Errorf("device %q of bridge namespace %s: make it: another device has the name: "+
+			"remove it: ip -n %s link delete %s", relayInside, s.name, s.name, relayInside)
 	default:
 		return fmt.Errorf("device %q: make it, and %q in bridge namespace %s: %w%s", name, relayInside, s.name, err, privilegeHint(err))
 	}
@@ -134,7 +142,8 @@ func nameOwner(name string) string {
 		return ""
 	}
 	if own := l.Attrs().Name; own != name {
-		return fmt.Sprintf("it is another name of device %q: remove it there: ip link property del dev %s altname %s", own, printable.Shell(own), printable.Shell(name))
+		return fmt.Sprintf("it is another name of device %q: remove it there: ip link property del dev %s altname %s",
+			own, printable.Shell(own), printable.Shell(name))
 	}
 	alias := ""
 	if a := l.Attrs().Alias; a != "" {

@@ -30,9 +30,11 @@ func ReservePort(udp bool, a netip.AddrPort) (io.Closer, error) {
 		return io.NopCloser(nil), nil
 	case errors.Is(err, unix.EADDRINUSE), errors.Is(err, unix.EACCES):
 		owner := cmp.Or(ownerOf(udp, a), "another socket")
-		return nil, fmt.Errorf("port %d/%s of this host is taken by %s: stop that, or choose another port", a.Port(), protocolOf(udp), owner)
+		return nil, fmt.Errorf("port %d/%s of this host is taken by %s: stop that, or choose another port",
+			a.Port(), protocolOf(udp), owner)
 	case errors.Is(err, unix.EADDRNOTAVAIL):
-		return nil, fmt.Errorf("no interface of this host has the address %v: choose one that `ip address` shows, or none for all", a.Addr())
+		return nil, fmt.Errorf("no interface of this host has the address %v: "+
+			"choose one that `ip address` shows, or none for all", a.Addr())
 	}
 	return nil, fmt.Errorf("reserve port %d/%s of this host: %w", a.Port(), protocolOf(udp), err)
 }
@@ -73,7 +75,8 @@ func bindTo(udp bool, a netip.AddrPort, reuse bool) (fd int, err error) {
 	}
 	if udp {
 		nothing := []unix.SockFilter{{Code: unix.BPF_RET | unix.BPF_K}}
-		err = errors.Join(err, unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: 1, Filter: &nothing[0]}))
+		dropAll := &unix.SockFprog{Len: 1, Filter: &nothing[0]}
+		err = errors.Join(err, unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, dropAll))
 	}
 	if err == nil {
 		err = unix.Bind(fd, to)

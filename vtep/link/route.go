@@ -138,7 +138,8 @@ func routesOf(l netlink.Link, table int) ([]netlink.Route, error) {
 	defer h.Close()
 	_ = h.SetStrictCheck(true) // older kernels send all routes, and the library filters them
 	all, err := nldump.Retry(func() ([]netlink.Route, error) {
-		return h.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{LinkIndex: l.Attrs().Index}, netlink.RT_FILTER_OIF|netlink.RT_FILTER_TABLE)
+		onDevice := &netlink.Route{LinkIndex: l.Attrs().Index}
+		return h.RouteListFiltered(netlink.FAMILY_ALL, onDevice, netlink.RT_FILTER_OIF|netlink.RT_FILTER_TABLE)
 	})
 	return slices.DeleteFunc(all, func(r netlink.Route) bool { return table != unix.RT_TABLE_UNSPEC && r.Table != table }), err
 }

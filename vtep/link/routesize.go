@@ -54,7 +54,8 @@ func fitRoutes(l netlink.Link, limit int, before Lowered) (Lowered, error) {
 		if set != have {
 			r.MTU, r.AdvMSS = set.mtu, set.advMSS
 			if err := netlink.RouteReplace(r); err != nil {
-				return now, fmt.Errorf("device %q: set mtu and advmss of its route to %v to %d and %d: %w", l.Attrs().Name, key.dst, set.mtu, set.advMSS, err)
+				return now, fmt.Errorf("device %q: set mtu and advmss of its route to %v to %d and %d: %w",
+					l.Attrs().Name, key.dst, set.mtu, set.advMSS, err)
 			}
 		}
 		if set != was {

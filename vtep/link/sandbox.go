@@ -147,7 +147,8 @@ func (s *Sandbox) Rename() (bool, error) {
 		if n.ID() == s.ID() {
 			return false, nil
 		}
-		return false, fmt.Errorf("another network namespace has the name %s of a bridge namespace: remove that: ip netns delete %s", s.name, s.name)
+		return false, fmt.Errorf("another network namespace has the name %s of a bridge namespace: remove that: ip netns delete %s",
+			s.name, s.name)
 	}
 	unlock, err := netname.Lock()
 	if err != nil {

@@ -59,7 +59,7 @@ func (s *Sandbox) watchChanges(log *slog.Logger, changed func(Change), rules fun
 	w := &Watching{end: cancel}
 	all := func() { changed(Change{All: true}) }
 	w.follow(ctx, route, func(message []byte) bool {
-		if bridgeStations(message) {
+		if isRelevantChange(message) {
 			changed(changeOf(message))
 		}
 		return false
@@ -86,9 +86,9 @@ func (w *Watching) Close() {
 	w.readers.Wait()
 }
 
-// bridgeStations filters out neighbour messages other than bridge FDB changes, because ARP and ND entries change with
+// isRelevantChange filters out neighbour messages other than bridge FDB changes, because ARP and ND entries change with
 // traffic.
-func bridgeStations(message []byte) bool {
+func isRelevantChange(message []byte) bool {
 	const kind, family = 4, unix.SizeofNlMsghdr // offsets of nlmsg_type and ndm_family (rtnetlink(7))
 	if len(message) <= family {
 		return true

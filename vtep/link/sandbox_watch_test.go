@@ -136,7 +136,7 @@ func TestWatchOfASandbox(t *testing.T) {
 }
 
 // What cannot be read of a message counts.
-func TestBridgeStations(t *testing.T) {
+func TestIsRelevantChange(t *testing.T) {
 	of := func(kind uint16, family byte) []byte {
 		b := make([]byte, 32)
 		b[4], b[5], b[16] = byte(kind), byte(kind>>8), family
@@ -150,7 +150,7 @@ func TestBridgeStations(t *testing.T) {
 		{of(unix.RTM_NEWNEIGH, unix.AF_BRIDGE), true}, {of(unix.RTM_DELNEIGH, unix.AF_BRIDGE), true},
 		{of(unix.RTM_NEWNEIGH, unix.AF_INET), false}, {of(unix.RTM_DELNEIGH, unix.AF_INET6), false},
 	} {
-		if got := bridgeStations(c.message); got != c.want {
+		if got := isRelevantChange(c.message); got != c.want {
 			t.Errorf("%v: %v, want %v", c.message, got, c.want)
 		}
 	}

@@ -55,40 +55,20 @@ func (r *repair) ownTable(l netlink.Link, v Veth, p netip.Prefix) error {
 		return err
 	}
 	what := "routes from " + p.Addr().String()
-	wanted := []netlink.Route{{LinkIndex: l.Attrs().Index, Table: table, Dst: netOf(p.Masked()), Scope: netlink.SCOPE_LINK}}
-	gateways := v.Gateways
-	if d, err := defaultRoute(p.Addr()); err != nil {
+	wanted, err := sourceRoutes(l, v.Gateways, p, table)
+	if err != nil {
 		return err
-	} else if d != nil && d.Protocol != routeProtocol {
-		if g, ok := netip.AddrFromSlice(d.Gw); ok && p.Contains(g.Unmap()) {
-			gateways = []netip.Addr{g.Unmap()} // the container has chosen a router on this network
-		}
-	}
-	for _, g := range gateways {
-		if g.Is4() == p.Addr().Is4() {
-			wanted = append(wanted, netlink.Route{LinkIndex: l.Attrs().Index, Table: table, Dst: defaultPrefix(g), Gw: g.AsSlice()})
-		}
 	}
 	for _, w := range wanted {
 		key, _ := keyOf(&w)
 		alike := slices.DeleteFunc(slices.Clone(routes), func(x netlink.Route) bool { return !x.Gw.Equal(w.Gw) })
 		r.do(hasRouteTo(alike, key.dst), what, func() error { return netlink.RouteReplace(&w) })
 	}
-	if i := slices.IndexFunc(routes, func(x netlink.Route) bool { return isDefault(&x) }); i >= 0 && len(wanted) == 1 {
+	hasGateway := len(wanted) > 1
+	if i := slices.IndexFunc(routes, func(x netlink.Route) bool { return isDefault(&x) }); i >= 0 && !hasGateway {
 		r.do(false, what, func() error { return removeDefaultRoute(l, &routes[i]) })
 	}
-	// Three rules: the subnet uses this interface, other specific routes come from the main table, and the default
-	// route uses this interface.
-	for i, to := range []struct {
-		table, suppress int
-		dst             netip.Prefix
-	}{{table, -1, p.Masked()}, {unix.RT_TABLE_MAIN, 0, netip.Prefix{}}, {table, -1, netip.Prefix{}}} {
-		own := netlink.NewRule()
-		own.Family, own.Table, own.Priority, own.SuppressPrefixlen = family, to.table, sourceRule+i, to.suppress
-		own.Src = netOf(netip.PrefixFrom(p.Addr(), p.Addr().BitLen()))
-		if to.dst.IsValid() {
-			own.Dst = netOf(to.dst)
-		}
+	for _, own := range sourceRules(p, table) {
 		is := slices.ContainsFunc(rules, func(x netlink.Rule) bool {
 			return x.Table == own.Table && x.Priority == own.Priority && x.Src != nil && x.Src.String() == own.Src.String()
 		})
@@ -100,4 +80,40 @@ func (r *repair) ownTable(l netlink.Link, v Veth, p netip.Prefix) error {
 		})
 	}
 	return nil
+}
+
+// sourceRoutes returns the routes for the table of the address p: one to its subnet, and then a default route if it has a gateway.
+func sourceRoutes(l netlink.Link, gateways []netip.Addr, p netip.Prefix, table int) ([]netlink.Route, error) {
+	d, err := defaultRoute(p.Addr())
+	if err != nil {
+		return nil, err
+	}
+	if d != nil && d.Protocol != routeProtocol {
+		if g, ok := netip.AddrFromSlice(d.Gw); ok && p.Contains(g.Unmap()) {
+			gateways = []netip.Addr{g.Unmap()} // the container has chosen a router on this network
+		}
+	}
+	wanted := []netlink.Route{{LinkIndex: l.Attrs().Index, Table: table, Dst: netOf(p.Masked()), Scope: netlink.SCOPE_LINK}}
+	for _, g := range gateways {
+		if g.Is4() == p.Addr().Is4() {
+			wanted = append(wanted, netlink.Route{LinkIndex: l.Attrs().Index, Table: table, Dst: defaultPrefix(g), Gw: g.AsSlice()})
+		}
+	}
+	return wanted, nil
+}
+
+// sourceRules returns three routing rules for packets from the address p. Its subnet uses the given table, other specific routes come
+// from the main table, and the default route comes from the given table.
+func sourceRules(p netip.Prefix, table int) []*netlink.Rule {
+	newRule := func(priority, table int) *netlink.Rule {
+		rule := netlink.NewRule()
+		rule.Family, rule.Table, rule.Priority = familyOf(p.Addr()), table, priority
+		rule.Src = netOf(netip.PrefixFrom(p.Addr(), p.Addr().BitLen()))
+		return rule
+	}
+	subnet := newRule(sourceRule, table)
+	subnet.Dst = netOf(p.Masked())
+	specific := newRule(sourceRule+1, unix.RT_TABLE_MAIN)
+	specific.SuppressPrefixlen = 0 // ignore default routes
+	return []*netlink.Rule{subnet, specific, newRule(sourceRule+2, table)}
 }

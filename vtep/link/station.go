@@ -71,7 +71,8 @@ func (d *Devices) Faults(want Station) (all []Fault) {
 	fault := func(what string, fix func() error) { all = append(all, Fault{what, fix}) }
 	if l == nil {
 		fault("the device", func() error {
-			return fmt.Errorf("device %s is gone: somebody has removed it, renamed it or moved it to another network namespace; undo that, or restart overlayd", want.Device)
+			return fmt.Errorf("device %s is gone: somebody has removed it, renamed it or moved it to another network namespace; "+
+				"undo that, or restart overlayd", want.Device)
 		})
 		return all
 	}

@@ -178,42 +178,58 @@ func (s *Sandbox) newVeth(c *Namespace, v Veth) (index int, err error) {
 	err = s.Do(func() error {
 		c.mu.RLock()
 		defer c.mu.RUnlock()
-		name := v.Interface
-		for i := 0; ; i++ {
-			if v.Interface == "" {
-				name = fmt.Sprintf("eth%d", i)
-			}
-			err := netlink.LinkAdd(&netlink.Veth{
-				LinkAttrs: netlink.LinkAttrs{Name: HostEnd(v.ID), MTU: v.MTU, TxQLen: v.TxQueueLen, NumTxQueues: vethQueues, NumRxQueues: vethQueues},
-				PeerName:  name, PeerNamespace: netlink.NsFd(c.fd), PeerMTU: uint32(v.MTU),
-				PeerTxQLen: v.TxQueueLen, PeerHardwareAddr: v.MAC[:],
-			})
-			switch {
-			case err == nil:
-			case errors.Is(err, unix.EEXIST) && v.Interface == "" && i < maxInterfaces:
-				continue
-			case errors.Is(err, unix.EEXIST):
-				return fmt.Errorf("the container %s has a device %q already: choose another name", c.path, name)
-			default:
-				return fmt.Errorf("make interface %q of the container %s: %w%s", name, c.path, err, privilegeHint(err))
-			}
-			break
+		if err := addVethInto(c, v); err != nil {
+			return err
 		}
-		l, err := linkByName(HostEnd(v.ID))
-		if err == nil {
-			index = l.Attrs().ParentIndex
-			if index <= 0 {
-				err = errors.New("the kernel did not report the index of its peer")
-			} else {
-				err = netlink.LinkSetAlias(l, v.mark()+v.ID)
-			}
-		}
+		var err error
+		index, err = markVeth(v)
 		if err != nil {
 			return errors.Join(fmt.Errorf("device %q: %w", HostEnd(v.ID), err), removeVeth(HostEnd(v.ID), ""))
 		}
 		return nil
 	})
 	return index, err
+}
+
+// addVethInto creates a veth in the calling thread's namespace, with its peer in c. Without v.Interface, the peer gets the first free
+// name of eth0, eth1 and so on. c.mu is held.
+func addVethInto(c *Namespace, v Veth) error {
+	name := v.Interface
+	for i := 0; ; i++ {
+		if v.Interface == "" {
+			name = fmt.Sprintf("eth%d", i)
+		}
+		err := netlink.LinkAdd(&netlink.Veth{
+			LinkAttrs: netlink.LinkAttrs{
+				Name: HostEnd(v.ID), MTU: v.MTU, TxQLen: v.TxQueueLen, NumTxQueues: vethQueues, NumRxQueues: vethQueues,
+			},
+			PeerName: name, PeerNamespace: netlink.NsFd(c.fd), PeerMTU: uint32(v.MTU),
+			PeerTxQLen: v.TxQueueLen, PeerHardwareAddr: v.MAC[:],
+		})
+		switch {
+		case err == nil:
+			return nil
+		case errors.Is(err, unix.EEXIST) && v.Interface == "" && i < maxInterfaces:
+			continue
+		case errors.Is(err, unix.EEXIST):
+			return fmt.Errorf("the container %s has a device %q already: choose another name", c.path, name)
+		default:
+			return fmt.Errorf("make interface %q of the container %s: %w%s", name, c.path, err, privilegeHint(err))
+		}
+	}
+}
+
+// markVeth sets the alias by which a later process recognises a veth. It returns the index of the veth's peer.
+func markVeth(v Veth) (peerIndex int, err error) {
+	l, err := linkByName(HostEnd(v.ID))
+	if err != nil {
+		return 0, err
+	}
+	peerIndex = l.Attrs().ParentIndex
+	if peerIndex <= 0 {
+		return peerIndex, errors.New("the kernel did not report the index of its peer")
+	}
+	return peerIndex, netlink.LinkSetAlias(l, v.mark()+v.ID)
 }
 
 func (c *Connected) note(format string, args ...any) {
