@@ -203,7 +203,8 @@ func (e *engine) pollPeer(now time.Time, p *peer) {
 		moved := p.choose(now)
 		if moved != nil {
 			e.counters.Moves++
-			e.log.Info("changed the address of a peer", "peer", p.address, "address", p.chosen.remote, "before", moved.remote, "path_mtu", int(p.chosen.path()))
+			e.log.Info("changed the address of a peer",
+				"peer", p.address, "address", p.chosen.remote, "before", moved.remote, "path_mtu", int(p.chosen.path()))
 		}
 		if moved == nil && !p.promptOthers(now) {
 			break
@@ -229,7 +230,8 @@ func (e *engine) pollCandidate(now time.Time, c *candidate) {
 		e.log.Warn("the path to a peer carries less than before", "peer", c.peer.address, "address", c.remote, "path_mtu", int(s.Path()))
 	}
 	if is := s.State(); is != was && (was == StateLost || is == StateLost) {
-		e.log.Info("an address of a peer started or stopped answering path probes", "peer", c.peer.address, "address", c.remote, "state", is)
+		e.log.Info("an address of a peer started or stopped answering path probes",
+			"peer", c.peer.address, "address", c.remote, "state", is)
 		if is == StateLost {
 			c.askRoute, e.askRoutes = true, true
 		}

@@ -39,11 +39,20 @@ type TestResult struct {
 	Sent, Back int
 }
 
+// testStage is the progress of one peer's test.
+type testStage int
+
+const (
+	stageFirstSent testStage = iota + 1 // the first packets are sent, and the rest wait for an answer
+	stageAllSent
+	stageDone
+)
+
 // tested is the test of one peer.
 type tested struct {
 	candidate *candidate
 	results   []TestResult
-	stage     int       // 1: first packets sent; 2: all sent; 3: done
+	stage     testStage
 	until     time.Time // deadline of this stage
 	overtaken bool      // a control packet, sent after all kinds, has come back
 }
@@ -51,7 +60,7 @@ type tested struct {
 // conclusive returns the results without those whose answers may just be late, as on a busy host.
 func (t *tested) conclusive() []TestResult {
 	return append(t.results[:1], slices.DeleteFunc(t.results[1:], func(r TestResult) bool {
-		return r.Back == 0 && (!t.overtaken || t.stage < 3 && r.Sent == testCopies)
+		return r.Back == 0 && (!t.overtaken || t.stage < stageDone && r.Sent == testCopies)
 	})...)
 }
 
@@ -115,7 +124,7 @@ func (e *engine) startTest(now time.Time, waiting []chan struct{}) {
 			c.meter.start(e, now, min(shortRun, max(2, testSweeps/len(e.order))))
 		}
 		p.next = time.Time{}
-		t := &tested{candidate: c, stage: 1, until: now.Add(testWait)}
+		t := &tested{candidate: c, stage: stageFirstSent, until: now.Add(testWait)}
 		e.test.peers = append(e.test.peers, t)
 		e.sendTests(t, probe.ShapePlain, false)
 	}
@@ -198,29 +207,47 @@ func (e *engine) pollTest(now time.Time) time.Time {
 	}
 	over := true
 	for _, t := range e.test.peers {
-		back, all := 0, true
-		for _, r := range t.results {
-			back += r.Back
-			all = all && r.Back == r.Sent
-		}
-		calm := t.candidate.search.calm()
-		switch {
-		case t.stage < 3 && !now.Before(t.until) && e.resend(t):
-			t.until = now.Add(testWait)
-		case t.stage == 1 && back > 0 && calm:
-			t.stage, t.until = 2, now.Add(testWait+t.candidate.search.RTT())
-			e.sendTests(t, probe.ShapeVXLAN, false)
-			e.sendTests(t, probe.ShapePlain, true)
-			e.sendTests(t, probe.ShapeVXLAN, true)
-			e.sendCopies(t, control, testCopies)
-		case t.stage == 1 && back == 0 && !now.Before(t.until) && calm, t.stage == 2 && (all || !now.Before(t.until)):
-			t.stage = 3
-		}
-		over = over && t.stage == 3 && t.candidate.meter.need == 0
+		e.advanceTest(now, t)
+		over = over && t.stage == stageDone && t.candidate.meter.need == 0
 	}
 	if !over && now.Before(e.test.end) {
 		return now.Add(testPoll)
 	}
+	return e.finishTest(now)
+}
+
+// advanceTest repeats the unanswered packets of one peer's test, or moves it to its next stage.
+func (e *engine) advanceTest(now time.Time, t *tested) {
+	back, allBack := 0, true
+	for _, r := range t.results {
+		back += r.Back
+		allBack = allBack && r.Back == r.Sent
+	}
+	calm := t.candidate.search.calm()
+	expired := !now.Before(t.until)
+	if t.stage < stageDone && expired {
+		resent := e.resend(t)
+		if resent {
+			t.until = now.Add(testWait)
+			return
+		}
+	}
+	switch {
+	case t.stage == stageFirstSent && back > 0 && calm:
+		t.stage, t.until = stageAllSent, now.Add(testWait+t.candidate.search.RTT())
+		e.sendTests(t, probe.ShapeVXLAN, false)
+		e.sendTests(t, probe.ShapePlain, true)
+		e.sendTests(t, probe.ShapeVXLAN, true)
+		e.sendCopies(t, control, testCopies)
+	case t.stage == stageFirstSent && back == 0 && expired && calm: // the peer answers no tests
+		t.stage = stageDone
+	case t.stage == stageAllSent && (allBack || expired):
+		t.stage = stageDone
+	}
+}
+
+// finishTest records the results, wakes the callers that wait for them, and starts a queued test. It returns when to poll next.
+func (e *engine) finishTest(now time.Time) time.Time {
 	for _, t := range e.test.peers {
 		t.candidate.peer.tests = t.conclusive()
 		if m := &t.candidate.meter; m.need > 0 { // the run goes on, and refines this
@@ -257,7 +284,12 @@ func (s *Search) calm() bool {
 	case phaseSearch:
 		return false
 	}
-	return !s.round.open && s.silent == 0 && s.fullLosses == 0 && (s.lo == 0 || !s.lastFull.IsZero()) && (s.hi > s.ceil || !s.lastRaise.IsZero())
+	if s.round.open || s.silent != 0 || s.fullLosses != 0 {
+		return false
+	}
+	mustConfirm := s.lo != 0 && s.lastFull.IsZero()
+	mustTryLarger := s.hi <= s.ceil && s.lastRaise.IsZero()
+	return !mustConfirm && !mustTryLarger
 }
 
 // lacksICMP reports whether the path MTU is below the route MTU without any ICMP error reporting it.

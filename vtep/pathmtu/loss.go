@@ -99,7 +99,9 @@ func (m *meter) poll(e *engine, now time.Time, c *candidate) time.Time {
 	}
 	valid, silent := m.valid()
 	agree := len(slices.Compact(slices.Clone(valid))) == 1
-	done := silent >= mute || len(m.sweeps) >= longRun || agree && (len(valid) >= shortRun || len(valid) >= m.need && valid[0] == ^m.dead)
+	confirmsKnown := agree && len(valid) >= m.need && valid[0] == ^m.dead
+	conclusive := confirmsKnown || agree && len(valid) >= shortRun
+	done := conclusive || silent >= mute || len(m.sweeps) >= longRun
 	// The next sweep waits until answers have stopped coming, so sweeps do not fill the queue of a slow link.
 	due := latest(m.next, m.last.Add(sweepGap))
 	if silent > 0 || done && !agree {

@@ -136,7 +136,9 @@ func (p *peer) pace(now time.Time, c *candidate) Pace {
 	pace := Pace{Chosen: c == p.chosen, Traffic: p.busy(now), Known: p.decided, Hurry: c == p.challenger, Others: len(p.candidates) - 1}
 	// If the peer has one address and has never answered, it is most likely another kind of VTEP, which has no
 	// others.
-	pace.Dark = pace.Traffic && (pace.Known || pace.Others > 0) && c.origin == OriginStated && (p.chosen == nil || !p.chosen.usable())
+	mayAnswer := pace.Known || pace.Others > 0
+	unreachable := p.chosen == nil || !p.chosen.usable()
+	pace.Dark = pace.Traffic && mayAnswer && unreachable && c.origin == OriginStated
 	return pace
 }
 
@@ -169,19 +171,34 @@ func (p *peer) choose(now time.Time) (moved *candidate) {
 			p.chosen, p.since = other, now
 		}
 	case !p.decided:
-		if p.decideBy.IsZero() {
-			p.decideBy = now.Add(decideWithin)
-		}
-		if !now.Before(p.decideBy) || p.allAnswered() {
-			p.decided = true
-			if best != p.chosen {
-				p.chosen, p.since = best, now
-			}
-		}
+		p.chooseFirst(now, best)
 	case best == p.chosen:
 		p.challenger = nil
 	case !p.chosen.usable():
 		return p.move(now, best)
+	default:
+		return p.challenge(now, best)
+	}
+	return nil
+}
+
+// chooseFirst makes the first choice, once all candidates have answered or decideWithin has passed.
+func (p *peer) chooseFirst(now time.Time, best *candidate) {
+	if p.decideBy.IsZero() {
+		p.decideBy = now.Add(decideWithin)
+	}
+	if !now.Before(p.decideBy) || p.allAnswered() {
+		p.decided = true
+		if best != p.chosen {
+			p.chosen, p.since = best, now
+		}
+	}
+}
+
+// challenge replaces a working address only after another has been the best for winsNeeded samples, so that the choice does not flap.
+// It returns the replaced candidate, or nil.
+func (p *peer) challenge(now time.Time, best *candidate) (moved *candidate) {
+	switch {
 	case best != p.challenger:
 		p.challenger, p.wins, p.seen, p.wonAt = best, 0, best.search.sampled, now
 	case best.search.silent > 0:
@@ -251,8 +268,8 @@ func (p *peer) best() *candidate {
 	}
 	var best *candidate
 	for _, c := range p.candidates {
-		if c.usable() && c.grade() == grade && near(c.search.RTT(), least, c == p.chosen) &&
-			(best == nil || c.wider(best)) {
+		eligible := c.usable() && c.grade() == grade && near(c.search.RTT(), least, c == p.chosen)
+		if eligible && (best == nil || c.wider(best)) {
 			best = c
 		}
 	}
@@ -283,9 +300,18 @@ func (p *peer) choice() Choice {
 }
 
 func (c *Choice) equal(o *Choice) bool {
-	return c.Peer == o.Peer && c.Remote == o.Remote && c.Local == o.Local && c.Device == o.Device &&
-		c.Underlay == o.Underlay && c.Path == o.Path && c.Settled == o.Settled && c.Learned == o.Learned &&
-		c.State == o.State && c.ZeroChecksum == o.ZeroChecksum && c.DeadPorts == o.DeadPorts && slices.Equal(c.Accept, o.Accept)
+	return c.Peer == o.Peer &&
+		c.Remote == o.Remote &&
+		c.Local == o.Local &&
+		c.Device == o.Device &&
+		c.Underlay == o.Underlay &&
+		c.Path == o.Path &&
+		c.Settled == o.Settled &&
+		c.Learned == o.Learned &&
+		c.State == o.State &&
+		c.ZeroChecksum == o.ZeroChecksum &&
+		c.DeadPorts == o.DeadPorts &&
+		slices.Equal(c.Accept, o.Accept)
 }
 
 // due returns when to poll the peer next.

@@ -79,7 +79,8 @@ func (e *engine) receive(now time.Time, local, remote netip.Addr, payload []byte
 		e.rekeyed = append(e.rekeyed, m.Nonce)
 	case m.Type == probe.Test:
 		// One answer of the same size, so there is no amplification.
-		e.reply(now, local, remote, probe.Message{Type: probe.Answer, Size: size, Nonce: m.Nonce, Shape: m.Shape}, size-headersLen(remote), acksForPeers)
+		answer := probe.Message{Type: probe.Answer, Size: size, Nonce: m.Nonce, Shape: m.Shape}
+		e.reply(now, local, remote, answer, size-headersLen(remote), acksForPeers)
 	case m.Type == probe.Answer:
 		e.receiveAnswer(now, remote, &m, size)
 	default:

@@ -61,7 +61,8 @@ func (c *candidate) why(now time.Time) string {
 		case c.search.silent == 0:
 			return "it has not answered yet"
 		case c == chosen && c.claimed > 0 && c.claimed < int(c.path()):
-			return fmt.Sprintf("it has never answered a path probe, so overlayd uses the MTU of the route, though an ICMP error reported %d", c.claimed)
+			return fmt.Sprintf("it has never answered a path probe, so overlayd uses the MTU of the route, "+
+				"though an ICMP error reported %d", c.claimed)
 		case c == chosen:
 			return "it has never answered a path probe, so overlayd uses the MTU of the route"
 		}
@@ -98,7 +99,8 @@ func (c *candidate) lost(chosen *candidate) string {
 	case c.origin == OriginObserved && chosen.origin == OriginStated:
 		return "it is only the source of probes, and an advertised address answers"
 	case !near(c.search.RTT(), chosen.search.RTT(), false):
-		return fmt.Sprintf("slower: round trip %v instead of %v", c.search.RTT().Round(10*time.Microsecond), chosen.search.RTT().Round(10*time.Microsecond))
+		return fmt.Sprintf("slower: round trip %v instead of %v",
+			c.search.RTT().Round(10*time.Microsecond), chosen.search.RTT().Round(10*time.Microsecond))
 	case chosen.wider(c):
 		return fmt.Sprintf("narrower: packets of %d bytes instead of %d", c.path(), chosen.path())
 	}

@@ -46,7 +46,8 @@ func (e *engine) pollZero(now time.Time, c *candidate) time.Time {
 	}
 	z.unanswered++
 	if z.unanswered == zeroWarn {
-		e.log.Warn("the path to a peer drops UDP without a checksum; forwarding to it in userspace", "peer", c.peer.address, "address", c.remote)
+		e.log.Warn("the path to a peer drops UDP without a checksum; forwarding to it in userspace",
+			"peer", c.peer.address, "address", c.remote)
 	}
 	z.sent = now
 	e.sendProbe(c, Probe{Size: headersLen(c.remote) + probe.Len, Sent: now}, true)
