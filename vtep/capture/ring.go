@@ -68,7 +68,9 @@ func (r *Ring) open(index int, code []bpf.RawInstruction, blocks int) error {
 	err := unix.SetsockoptInt(r.fd, unix.SOL_PACKET, unix.PACKET_VERSION, unix.TPACKET_V3)
 	if err == nil {
 		err = unix.SetsockoptTpacketReq3(r.fd, unix.SOL_PACKET, unix.PACKET_RX_RING, &unix.TpacketReq3{
-			Block_size: blockSize, Block_nr: uint32(blocks), Frame_size: frame, Frame_nr: uint32(blocks * blockSize / frame), Retire_blk_tov: retire,
+			Block_size: blockSize, Block_nr: uint32(blocks),
+			Frame_size: frame, Frame_nr: uint32(blocks * blockSize / frame),
+			Retire_blk_tov: retire,
 		})
 	}
 	if err == nil {

@@ -33,7 +33,8 @@ func (t *Table) probe() error {
 	}
 	defer t.FreeSlot(slot)
 	limit := Limit{MaxFrame: len(frame)}
-	if err := t.SetLeave(k, slot, &Way{Device: 1, Local: here, Peer: there, VNI: vni, TTL: ttl, Sources: []uint16{source}}, limit); err != nil {
+	way := &Way{Device: 1, Local: here, Peer: there, VNI: vni, TTL: ttl, Sources: []uint16{source}}
+	if err := t.SetLeave(k, slot, way, limit); err != nil {
 		return fmt.Errorf("adding an entry: %w", err)
 	}
 	defer func() { _ = t.UnsetLeave(k) }()

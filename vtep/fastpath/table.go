@@ -56,7 +56,13 @@ type Way struct {
 
 // Same reports whether w and o are equal, ignoring their source ports.
 func (w *Way) Same(o *Way) bool {
-	return w.Device == o.Device && w.Local == o.Local && w.Peer == o.Peer && w.VNI == o.VNI && w.TTL == o.TTL && w.MaxSuper == o.MaxSuper && w.Port == o.Port
+	return w.Device == o.Device &&
+		w.Local == o.Local &&
+		w.Peer == o.Peer &&
+		w.VNI == o.VNI &&
+		w.TTL == o.TTL &&
+		w.MaxSuper == o.MaxSuper &&
+		w.Port == o.Port
 }
 
 // MaxSuper returns the longest superframe that fits in maxPacket bytes after IPv4 encapsulation. Both lengths include
@@ -112,7 +118,8 @@ func (t *Table) open() error {
 		return m
 	}
 	t.leave = newMap("overlayd_leave", ebpf.Hash, unsafe.Sizeof(LeaveKey{}), unsafe.Sizeof(leaveValue{}), maxPairs, unix.BPF_F_NO_PREALLOC)
-	t.arrive = newMap("overlayd_arrive", ebpf.Hash, unsafe.Sizeof(ArriveKey{}), unsafe.Sizeof(arriveValue{}), maxPairs, unix.BPF_F_NO_PREALLOC)
+	t.arrive = newMap("overlayd_arrive", ebpf.Hash, unsafe.Sizeof(ArriveKey{}), unsafe.Sizeof(arriveValue{}),
+		maxPairs, unix.BPF_F_NO_PREALLOC)
 	t.locals = newMap("overlayd_locals", ebpf.Hash, unsafe.Sizeof(outerAddr{}), 4, 1024, unix.BPF_F_NO_PREALLOC)
 	t.bySlot = newMap("overlayd_slots", ebpf.Hash, 4, unsafe.Sizeof(arriveValue{}), maxSlots, unix.BPF_F_NO_PREALLOC)
 	t.gro = newMap("overlayd_gro", ebpf.Hash, 4, 4, 1024, unix.BPF_F_NO_PREALLOC)

@@ -21,7 +21,7 @@ import (
 type Port struct {
 	Device    string
 	MAC       addr.MAC
-	MACs      []addr.MAC // of further stations behind the port
+	MACs      []addr.MAC // additional source addresses that the port may use
 	Addresses []netip.Addr
 	Allowed   []netip.Prefix // further addresses that it may use
 	// Routes are the subnets of the network, if a router is at the port. A router may forward packets from any source
@@ -89,33 +89,21 @@ func (k *Keeper) apply(ports []Port) (changed bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	indexes, marks := make(map[string]int, len(chains)), map[string]string{} // by device
-	for _, c := range chains {
-		if device, ok := markedDevice(c); ok {
-			marks[device] = c
-		} else {
-			indexes[c] = 0
-		}
-	}
-	for i := range ports {
-		indexes[ports[i].Device] = 0
-	}
-	if err := k.findDevices(indexes); err != nil {
+	indexes, marks, err := k.currentDevices(chains, ports)
+	if err != nil {
 		return false, err
 	}
-	for device := range marks {
-		if was := k.indexes[device]; indexes[device] == 0 || was != 0 && was != indexes[device] {
-			delete(marks, device) // the rules were for another device of this name
-		}
-	}
 	k.indexes = indexes
+	// The chains of other ports stay for as long as their devices exist.
 	want := &nft.Ruleset{Keep: func(name string) bool {
 		device, _ := markedDevice(name)
 		return indexes[name] != 0 || marks[device] == name
 	}}
 	for i := range ports {
 		p := &ports[i]
-		if mark := marks[p.Device]; indexes[p.Device] != 0 && (mark == "" || mark != p.mark()) {
+		mark := marks[p.Device]
+		upToDate := mark != "" && mark == p.mark()
+		if indexes[p.Device] != 0 && !upToDate {
 			delete(marks, p.Device)
 			want.Chains = append(want.Chains, p.chain(indexes[p.Device]))
 		}
@@ -131,6 +119,33 @@ func (k *Keeper) apply(ports []Port) (changed bool, err error) {
 	}}}
 	change, err := k.table.Apply(want)
 	return change == nft.Written && len(want.Chains) > 0, err
+}
+
+// currentDevices returns two maps by device name. indexes covers the devices of all chains and ports, with 0 for one that is gone.
+// marks has the marker chains that still describe their device's rules.
+func (k *Keeper) currentDevices(chains []string, ports []Port) (indexes map[string]int, marks map[string]string, err error) {
+	indexes, marks = make(map[string]int, len(chains)), map[string]string{}
+	for _, c := range chains {
+		if device, ok := markedDevice(c); ok {
+			marks[device] = c
+		} else {
+			indexes[c] = 0
+		}
+	}
+	for i := range ports {
+		indexes[ports[i].Device] = 0
+	}
+	if err := k.findDevices(indexes); err != nil {
+		return nil, nil, err
+	}
+	for device := range marks {
+		was, now := k.indexes[device], indexes[device]
+		replaced := was != 0 && was != now
+		if now == 0 || replaced {
+			delete(marks, device) // the rules were for another device of this name
+		}
+	}
+	return indexes, marks, nil
 }
 
 // findDevices sets the index of each device, or 0 if it does not exist. It asks for each one, because a list of all has

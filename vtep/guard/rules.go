@@ -30,7 +30,7 @@ func link(offset, size uint32) nft.Field {
 type writer struct {
 	*Port
 	rules *nft.Rules
-	macs  [][]byte // of all stations at the port
+	macs  [][]byte // the source addresses that the port may use
 }
 
 // chain returns the chain of a port. The rules that decide most packets come first, because each rule costs time.
@@ -44,9 +44,12 @@ func (p *Port) chain(index int) nft.Chain {
 		}
 		// The set may be full, so the rule that counts by source cannot be the one that drops.
 		spoofed := noneOf(link(ethSource, 6), w.macs...)
-		rules.Add("", spoofed, []expr.Any{&expr.Dynset{SrcRegKey: 1, SetName: strangers, Operation: unix.NFT_DYNSET_OP_UPDATE, Exprs: []expr.Any{&expr.Counter{}}}})
+		rules.Add("", spoofed, []expr.Any{&expr.Dynset{
+			SrcRegKey: 1, SetName: strangers, Operation: unix.NFT_DYNSET_OP_UPDATE, Exprs: []expr.Any{&expr.Counter{}},
+		}})
 		w.drop(forward.SourceSpoofed, spoofed)
-		w.drop(forward.ProtocolRefused, noneOf(link(ethType, 2), nft.U16(header.EtherTypeIPv4), nft.U16(header.EtherTypeARP), nft.U16(header.EtherTypeIPv6)))
+		w.drop(forward.ProtocolRefused,
+			noneOf(link(ethType, 2), nft.U16(header.EtherTypeIPv4), nft.U16(header.EtherTypeARP), nft.U16(header.EtherTypeIPv6)))
 		w.ipv4()
 		w.ipv6()
 		w.arp()

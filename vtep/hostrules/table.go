@@ -76,7 +76,8 @@ func write(owner string, p Part) (changed bool, err error) {
 	prefix := owner + "_"
 	want := &nft.Ruleset{Replace: !p.Shared, Keep: func(name string) bool { return !strings.HasPrefix(name, prefix) }}
 	for _, name := range slices.Sorted(maps.Keys(p.Sets)) {
-		want.Sets = append(want.Sets, nft.Set{Set: nftables.Set{Name: prefix + name, KeyType: p.Sets[name], Dynamic: true, HasTimeout: true}})
+		set := nftables.Set{Name: prefix + name, KeyType: p.Sets[name], Dynamic: true, HasTimeout: true}
+		want.Sets = append(want.Sets, nft.Set{Set: set})
 	}
 	for _, c := range p.Chains {
 		w := &Writer{prefix: prefix, counters: &want.Counters}
@@ -180,7 +181,8 @@ func (t *Table) repair() (err error) {
 		changed, failed := write(owner, t.parts[owner])
 		err = errors.Join(err, failed)
 		if changed {
-			t.log.Warn("restored nftables rules of overlayd that something else had removed", "table", "inet "+TableName, "chains", owner+"_*")
+			t.log.Warn("restored nftables rules of overlayd that something else had removed",
+				"table", "inet "+TableName, "chains", owner+"_*")
 		}
 	}
 	return err

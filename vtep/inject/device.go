@@ -88,7 +88,8 @@ func (d *Device) open() error {
 	}
 	// Only injected packets may pass here, so the kernel must not send its own. A kernel without IPv6 has nothing to
 	// turn off.
-	if err := netlink.LinkSetIP6AddrGenMode(l, addrGenModeNone); err != nil && !errors.Is(err, unix.EAFNOSUPPORT) && !errors.Is(err, unix.EOPNOTSUPP) {
+	err = netlink.LinkSetIP6AddrGenMode(l, addrGenModeNone)
+	if err != nil && !errors.Is(err, unix.EAFNOSUPPORT) && !errors.Is(err, unix.EOPNOTSUPP) {
 		return fmt.Errorf("turning off automatic addresses of %s: %w", d.Name, err)
 	}
 	if err := netlink.LinkSetARPOff(l); err != nil {

@@ -42,7 +42,9 @@ type Path struct {
 
 // NewPath prepares injections to one peer.
 func (d *Device) NewPath(c PathConfig) (*Path, error) {
-	if !c.Local.IsValid() || !c.Peer.IsValid() || c.Local.Is4() != c.Peer.Is4() || c.Local.Is4In6() || c.Peer.Is4In6() {
+	bothIPv4 := c.Local.Is4() && c.Peer.Is4()
+	bothIPv6 := c.Local.Is6() && c.Peer.Is6() && !c.Local.Is4In6() && !c.Peer.Is4In6()
+	if !bothIPv4 && !bothIPv6 {
 		return nil, fmt.Errorf("a path from %v to %v: give two addresses of one family", c.Local, c.Peer)
 	}
 	if c.TTL < 1 || c.TTL > 255 || c.Device < 1 {

@@ -142,7 +142,8 @@ func (d *Device) probeOne(p *Path, datagram []byte, offload *header.VirtioNet) e
 		var got header.VirtioNet
 		got.Decode(b[:vnetHeader])
 		if n != head+len(datagram) || got.GSOType != offload.GSOType|p.tunnel || got.GSOSize != offload.GSOSize {
-			return fmt.Errorf("the kernel segmented it: it came back with %d bytes of %d and type %#02x", n-head, len(datagram), got.GSOType)
+			return fmt.Errorf("the kernel segmented it: it came back with %d bytes of %d and type %#02x",
+				n-head, len(datagram), got.GSOType)
 		}
 		if !bytes.Equal(b[vnetHeader:head], w.head[vnetHeader:head]) || !bytes.Equal(b[head:n], datagram) {
 			return errors.New("the kernel changed it on its way")

@@ -39,7 +39,9 @@ type Count struct {
 const tableName = ruleset.TableName
 
 // reasons are the drop reasons of these rules. Each network has a counter for each.
-var reasons = [...]forward.DropReason{forward.OtherNetwork, forward.MetadataClosed, forward.NotPublished, forward.LoopbackClosed, forward.ConntrackInvalid}
+var reasons = [...]forward.DropReason{
+	forward.OtherNetwork, forward.MetadataClosed, forward.NotPublished, forward.LoopbackClosed, forward.ConntrackInvalid,
+}
 
 // Keeper maintains the table of one network namespace. It remembers what it wrote, and reads the table only after another
 // program has changed it. The zero Keeper is ready for use. Close it afterwards.
@@ -68,7 +70,8 @@ func (k *Keeper) Apply(networks []Network) (changed bool, err error) {
 	s := &ruleset.Spec{NoTransit: k.NoTransit}
 	for _, n := range networks {
 		s.Networks = append(s.Networks, ruleset.Network{
-			Device: n.Device, Subnets: n.Subnets, Host: n.Host, Containers: n.Containers, Aside: n.Aside, Metadata: n.Metadata, Published: n.Published,
+			Device: n.Device, Subnets: n.Subnets, Host: n.Host, Containers: n.Containers,
+			Aside: n.Aside, Metadata: n.Metadata, Published: n.Published,
 		})
 	}
 	k.table.Changed = k.Changed

@@ -51,7 +51,9 @@ func (p *Forwarder) admit(n *nominee, now time.Time) {
 }
 
 // admit is the part of Forwarder.admit that both directions share.
-func admit[K comparable](p *Forwarder, into map[K]*entry, k K, decide func(K) (*Network, decision, bool), put func(K, *entry) error, now time.Time) {
+func admit[K comparable](
+	p *Forwarder, into map[K]*entry, k K, decide func(K) (*Network, decision, bool), put func(K, *entry) error, now time.Time,
+) {
 	n, r, ok := decide(k)
 	if !ok {
 		return

@@ -80,7 +80,8 @@ func (p *Forwarder) openPort(at portOf) {
 		return err
 	})
 	if err != nil { // its interface may have just gone
-		p.cfg.Log.Debug("packets of a container pass the bridge, which takes longer", "network", at.n.Tables.Name, "endpoint", id, "error", err)
+		p.cfg.Log.Debug("packets of a container pass the bridge, which takes longer",
+			"network", at.n.Tables.Name, "endpoint", id, "error", err)
 		opened = &port{}
 	}
 	p.mu.Lock()
@@ -126,7 +127,11 @@ func (p *Forwarder) lapsed(at portOf, was *port, all bool) bool {
 	p.mu.Lock()
 	there, used, open, anew := p.ports[at] == was, p.macs[at.mac] > 0, was.index != 0, was.replaced
 	p.mu.Unlock()
-	if !there || !anew && (!all || used && open && was.hook.Attached()) {
+	if !there {
+		return false
+	}
+	works := func() bool { return used && open && was.hook.Attached() }
+	if !anew && (!all || works()) {
 		return false
 	}
 	if err := p.closePort(at); err != nil {

@@ -152,7 +152,8 @@ func (p *parser) primitive() (term, error) {
 				return t, nil
 			}
 			if !isValue(begin) {
-				return nil, fmt.Errorf("%s: use host, net, port, portrange, proto, tcp, udp, icmp, icmp6, arp, ip, ip6, and, or, not", p.show())
+				return nil, fmt.Errorf("%s: use host, net, port, portrange, proto, tcp, udp, icmp, icmp6, arp, ip, ip6, and, or, not",
+					p.show())
 			}
 			q = p.last
 		} else if q.protocol == "ether" && (p.peek() == "broadcast" || p.peek() == "multicast") {
@@ -203,7 +204,7 @@ func isValue(w string) bool {
 // term builds the term for a qualified value.
 func (q qualifiers) term(value string) (term, error) {
 	if q.protocol == "ether" {
-		return q.station(value)
+		return q.macAddress(value)
 	}
 	switch q.kind {
 	case "port", "portrange":
@@ -233,7 +234,7 @@ func (q qualifiers) term(value string) (term, error) {
 	return address(q.way, only, p), nil
 }
 
-func (q qualifiers) station(value string) (term, error) {
+func (q qualifiers) macAddress(value string) (term, error) {
 	m, err := net.ParseMAC(value)
 	if err != nil || len(m) != 6 || q.kind != "host" {
 		return nil, errors.New("not a MAC address: write it like ether host 02:42:0a:2a:00:02")

@@ -30,8 +30,13 @@ type Endpoint struct {
 }
 
 func (p *Endpoint) equal(o *Endpoint) bool {
-	return p.Name == o.Name && p.PortsHeld == o.PortsHeld && p.Device == o.Device && p.Metadata == o.Metadata &&
-		slices.Equal(p.Addresses, o.Addresses) && slices.Equal(p.Aside, o.Aside) && slices.Equal(p.Ports, o.Ports)
+	return p.Name == o.Name &&
+		p.PortsHeld == o.PortsHeld &&
+		p.Device == o.Device &&
+		p.Metadata == o.Metadata &&
+		slices.Equal(p.Addresses, o.Addresses) &&
+		slices.Equal(p.Aside, o.Aside) &&
+		slices.Equal(p.Ports, o.Ports)
 }
 
 type endpoint struct {
@@ -91,7 +96,8 @@ func (e *Egress) Set(vni addr.VNI, want Endpoint, partial bool) (undo func(), er
 	e.ports.unclaim(old)
 	if changed && !partial {
 		if len(want.Ports) > 0 && n.gateway() == nil {
-			err = &PortError{-1, errors.New("cannot publish ports without a gateway interface: if the network is internal, set --internal=false")}
+			err = &PortError{-1, errors.New("cannot publish ports without a gateway interface: " +
+				"if the network is internal, set --internal=false")}
 		} else {
 			err = e.ports.claimAll(next)
 		}
@@ -217,13 +223,20 @@ func (n *network) describe() *ruleset.Network {
 		}
 		out.Containers, out.Aside = append(out.Containers, own...), append(out.Aside, p.Aside...)
 		for _, q := range p.published {
-			out.Published = append(out.Published, ruleset.Published{UDP: q.UDP, SCTP: q.SCTP, Address: q.Address, Port: q.Port, To: own, ToPort: q.ToPort})
+			out.Published = append(out.Published, ruleset.Published{
+				UDP: q.UDP, SCTP: q.SCTP, Address: q.Address, Port: q.Port, To: own, ToPort: q.ToPort,
+			})
 		}
 	}
 	slices.SortFunc(out.Containers, netip.Addr.Compare)
 	slices.SortFunc(out.Aside, netip.Addr.Compare)
 	slices.SortFunc(out.Published, func(a, b ruleset.Published) int {
-		return cmp.Or(cmp.Compare(a.Port, b.Port), a.Address.Compare(b.Address), slices.CompareFunc(a.To, b.To, netip.Addr.Compare), cmp.Compare(a.Protocol(), b.Protocol()))
+		return cmp.Or(
+			cmp.Compare(a.Port, b.Port),
+			a.Address.Compare(b.Address),
+			slices.CompareFunc(a.To, b.To, netip.Addr.Compare),
+			cmp.Compare(a.Protocol(), b.Protocol()),
+		)
 	})
 	return out
 }

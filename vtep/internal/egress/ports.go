@@ -59,7 +59,13 @@ func (p Port) key() portKey { return portKey{p.UDP, p.SCTP, p.Port} }
 
 // overlap reports whether two addresses of published ports have a destination in common.
 func overlap(a, b netip.Addr) bool {
-	return a == b || !a.IsValid() || !b.IsValid() || a.Is4() == b.Is4() && (a.IsUnspecified() || b.IsUnspecified())
+	if !a.IsValid() || !b.IsValid() { // a port without an address is published on all addresses of both families
+		return true
+	}
+	if a.IsUnspecified() || b.IsUnspecified() {
+		return a.Is4() == b.Is4()
+	}
+	return a == b
 }
 
 // ports finds conflicts between published ports in constant time, because an endpoint may have thousands. It holds a
@@ -127,7 +133,8 @@ func (ps *ports) claim(e *endpoint, p Port) error {
 			return fmt.Errorf("%v is already published to endpoint %s of network %s: choose another port, or unpublish it there",
 				p, cmp.Or(other.owner.Name, other.owner.ID), other.owner.Network)
 		case p.ToPort != other.ToPort || p.Address == other.Address: // 8080:80 and [::]:8080:80 overlap, but agree
-			return fmt.Errorf("%v is already published to port %d of this endpoint: unpublish %v first, or choose another port", p, other.ToPort, other.Port.Port)
+			return fmt.Errorf("%v is already published to port %d of this endpoint: unpublish %v first, or choose another port",
+				p, other.ToPort, other.Port.Port)
 		}
 	}
 	c := claim{p, e}

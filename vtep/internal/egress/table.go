@@ -23,7 +23,8 @@ var cannotWrite = &health.Check{
 	Level: slog.LevelWarn, Message: "cannot write the NAT rules for containers; will retry", Resolved: "wrote the NAT rules for containers",
 	Name: "nat_rules", Loss: true,
 	Effect: "new containers do not reach the outside, and changes of published ports have no effect",
-	Remedy: "load the kernel modules nft_ct, nft_nat, nft_masq and nft_fib_inet, and stop any program that owns the table inet overlayd-nat",
+	Remedy: "load the kernel modules nft_ct, nft_nat, nft_masq and nft_fib_inet, " +
+		"and stop any program that owns the table inet overlayd-nat",
 }
 
 // table is the state of the NAT rules in the kernel.
@@ -98,7 +99,8 @@ func (e *Egress) write() (repaired int, err error) {
 		}
 		changed, serr := link.BorrowForwarding(six) // reloading sysctl.conf may have turned it off
 		if changed {
-			e.log.Warn("turned IP forwarding on again, which something had turned off; containers need it to reach the outside", "IPv6", six)
+			e.log.Warn("turned IP forwarding on again, which something had turned off; containers need it to reach the outside",
+				"IPv6", six)
 			repaired++
 		}
 		if serr != nil {
@@ -122,11 +124,17 @@ func (e *Egress) Reconcile(now time.Time, force bool) (repaired int) {
 	if force {
 		e.rules.Check()
 	}
-	// The kernel does not announce a change of the sysctl from one nonzero value to another.
-	if e.dirty.Load() || t.exists && (force || !now.Before(t.due) || t.borrowed != borrowedForwarding() || e.rules.BridgedFailed()) {
+	due := force || !now.Before(t.due)
+	if e.dirty.Load() || t.exists && (due || e.needsRepair()) {
 		repaired, _ = e.write() // the health tracker has the error
 	}
 	return repaired + e.rules.TakeRepairs()
+}
+
+// needsRepair reports whether the forwarding sysctl has changed, or the last write of the rules has failed. e.table.mu is held.
+func (e *Egress) needsRepair() bool {
+	// The kernel does not announce a change of the sysctl from one nonzero value to another.
+	return e.table.borrowed != borrowedForwarding() || e.rules.BridgedFailed()
 }
 
 // Route turns on IP forwarding for a new gateway interface. If none follows, the next Write turns it off again.

@@ -49,7 +49,8 @@ func hasDevice(chain string) bool {
 
 // rules adds "ether daddr GATEWAY ip daddr != OWN ether daddr set HOST" for each address family.
 func (r Redirect) rules(rules *nft.Rules) {
-	destination, etherType := nft.Field{Base: expr.PayloadBaseLLHeader, Size: 6}, nft.Field{Base: expr.PayloadBaseLLHeader, Offset: 12, Size: 2}
+	destination := nft.Field{Base: expr.PayloadBaseLLHeader, Size: 6}
+	etherType := nft.Field{Base: expr.PayloadBaseLLHeader, Offset: 12, Size: 2}
 	for _, protocol := range []uint16{unix.ETH_P_IP, unix.ETH_P_IPV6} {
 		match := slices.Concat(destination.Is(r.Gateway[:]...), etherType.Is(nft.U16(protocol)...))
 		for _, a := range r.Own {

@@ -61,7 +61,9 @@ func (r reservation) Close() error {
 }
 
 // ListenDNS returns the DNS sockets of a sandbox. Closing the listener releases both from the store.
-func ListenDNS(store *fdstore.Store, sandbox *link.Sandbox, vni addr.VNI, log *slog.Logger) (udp net.PacketConn, tcp net.Listener, err error) {
+func ListenDNS(
+	store *fdstore.Store, sandbox *link.Sandbox, vni addr.VNI, log *slog.Logger,
+) (udp net.PacketConn, tcp net.Listener, err error) {
 	var slot fdstore.Slot
 	if store != nil {
 		err = sandbox.Do(func() error { slot = store.Slot("dns" + vni.String()); return nil })

@@ -24,7 +24,8 @@ func (s *Survey) protected(local, peer netip.Addr) error {
 		var err error
 		all, err = netlink.XfrmPolicyList(family)
 		switch {
-		case errors.Is(err, unix.EPROTONOSUPPORT), errors.Is(err, unix.EOPNOTSUPP), errors.Is(err, unix.ECONNREFUSED), errors.Is(err, unix.EAFNOSUPPORT):
+		case errors.Is(err, unix.EPROTONOSUPPORT), errors.Is(err, unix.EOPNOTSUPP),
+			errors.Is(err, unix.ECONNREFUSED), errors.Is(err, unix.EAFNOSUPPORT):
 			// A kernel without IPsec.
 		case err != nil:
 			return fmt.Errorf("asking for IPsec policies: %w", err)
@@ -71,5 +72,6 @@ func covers(p *netlink.XfrmPolicy, from, to netip.Addr, port uint16) bool {
 	case p.Mark != nil && p.Mark.Value&p.Mark.Mask != 0: // datagrams have no mark
 		return false
 	}
-	return strict(p) || p.SrcPort == 0 && p.Ifindex == 0 && (p.DstPort == 0 || p.DstPort == int(port))
+	coversAllFlows := p.SrcPort == 0 && p.Ifindex == 0 && (p.DstPort == 0 || p.DstPort == int(port))
+	return strict(p) || coversAllFlows
 }

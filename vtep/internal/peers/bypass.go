@@ -35,7 +35,10 @@ func (b *bypass) between(e *underlay.Endpoint, remote netip.Addr, ports []uint16
 }
 
 func (b *bypass) equal(o *bypass) bool {
-	return b.device == o.device && (b.direct == o.direct || b.direct != nil && o.direct != nil && b.direct.Same(o.direct))
+	if b.device != o.device {
+		return false
+	}
+	return b.direct == o.direct || b.direct != nil && o.direct != nil && b.direct.Same(o.direct)
 }
 
 // publish hands the destinations of all peers to the workers and the fast path.

@@ -23,7 +23,10 @@ const (
 	minPath = 576
 )
 
-var notSaved = &health.Check{Level: slog.LevelWarn, Message: "cannot save the path MTUs, so the next start uses those of the routes at first; make the file's directory writable"}
+var notSaved = &health.Check{
+	Level:   slog.LevelWarn,
+	Message: "cannot save the path MTUs, so the next start uses those of the routes at first; make the file's directory writable",
+}
 
 // provenPath is the result of the last finished search for a peer. The file is a JSON object of them, by the name of the peer.
 type provenPath struct {

@@ -63,7 +63,9 @@ type hostFirewall struct {
 }
 
 func readFirewall(port uint16, h *health.Tracker) *hostFirewall {
-	rules, err := firewall.ReadLive(func(c *firewall.Chain) bool { return isFirewall(c.Table.Name) && !c.NAT && c.Hook != firewall.Forward })
+	rules, err := firewall.ReadLive(func(c *firewall.Chain) bool {
+		return isFirewall(c.Table.Name) && !c.NAT && c.Hook != firewall.Forward
+	})
 	h.Set(unreadable, "firewall", err)
 	return &hostFirewall{rules: rules, port: port, rulings: map[path]ruling{}}
 }
@@ -112,7 +114,12 @@ func rulingOf(results []firewall.Result) ruling {
 		case !r.Unsure:
 			return ruling{}
 		default:
-			one := ruling{filter: tables.Leased, byVNI: r.Depends&firewall.OnVNI != 0, perPacket: r.PerPacket, byContent: r.Depends&firewall.OnPacket != 0}
+			one := ruling{
+				filter:    tables.Leased,
+				byVNI:     r.Depends&firewall.OnVNI != 0,
+				perPacket: r.PerPacket,
+				byContent: r.Depends&firewall.OnPacket != 0,
+			}
 			if one.byVNI { // without the daemon, nothing can try a network
 				one.filter |= tables.Strict
 			}

@@ -97,12 +97,13 @@ func (t *Table) admitSource(route *tables.Route, p *peer, in path) {
 	}
 	r := on(in.local, anyVNI)
 	filter := t.withDrops(r.filter, in.remote)
+	contradictsExemption := func(vni addr.VNI) bool { return filter != r.filter || on(in.local, vni).filter != 0 }
 	if in.remote == route.Peer.WithZone("") {
 		filter = route.Filter
-	} else if r.byContent || slices.ContainsFunc(route.Exempt, func(v addr.VNI) bool { return filter != r.filter || on(in.local, v).filter != 0 }) {
+	} else if r.byContent || slices.ContainsFunc(route.Exempt, contradictsExemption) {
 		return
 	}
-	var closed []netip.Addr
+	var closed []netip.Addr // the other addresses of this host at which the fast path must not accept the source
 	for _, e := range t.host.endpoints {
 		local := e.Local.WithZone("")
 		if local == in.local || local.Is4() != in.remote.Is4() {

@@ -15,8 +15,9 @@ import (
 )
 
 var fixedTooLarge = &health.Check{
-	Level:   slog.LevelWarn,
-	Message: "the fixed MTU is larger than a path carries, so senders that ignore ICMP errors lose large packets; lower mtu or leave it out",
+	Level: slog.LevelWarn,
+	Message: "the fixed MTU is larger than a path carries, so senders that ignore ICMP errors lose large packets; " +
+		"lower mtu or leave it out",
 }
 
 // Network holds the immutable settings of a network that a Table needs.

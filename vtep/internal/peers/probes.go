@@ -35,8 +35,9 @@ var (
 		Resolved: "all equal paths to a VTEP work again",
 	}
 	noAnswer = &health.Check{
-		Level:   slog.LevelInfo,
-		Message: "a VTEP does not answer path probes, so its path MTU is that of the route; if a router on the way carries less, set that MTU on the route",
+		Level: slog.LevelInfo,
+		Message: "a VTEP does not answer path probes, so its path MTU is that of the route; " +
+			"if a router on the way carries less, set that MTU on the route",
 	}
 )
 
@@ -65,7 +66,8 @@ func (t *Table) choice(name netip.Addr) (pathmtu.Choice, bool) {
 func (t *Table) openProber(cfg pathmtu.Config) (err error) {
 	cfg.Log = t.cfg.Log
 	cfg.SendFrom = func(source int, local, remote netip.Addr, payload []byte) error {
-		return t.host.sender(func(e *underlay.Endpoint, a netip.Addr, b []byte) error { return e.SendFrom(source, a, b) })(local, remote, payload)
+		send := t.host.sender(func(e *underlay.Endpoint, a netip.Addr, b []byte) error { return e.SendFrom(source, a, b) })
+		return send(local, remote, payload)
 	}
 	if t.cfg.ZeroChecksum {
 		cfg.SendZeroChecksum = t.host.sender((*underlay.Endpoint).SendZeroChecksum)
@@ -177,7 +179,12 @@ func (t *Table) isPremature(c *pathmtu.Choice) bool {
 		return c.State == pathmtu.StateReachable && c.Remote != known.Remote
 	}
 	id, ok := t.ID(c.Peer)
-	return ok && !c.Settled && c.Learned == pathmtu.LearnedProbe && t.peers[id].status.Remote == c.Remote && c.Path < t.peers[id].status.PathMTU
+	searching := !c.Settled && c.Learned == pathmtu.LearnedProbe
+	if !ok || !searching {
+		return false
+	}
+	current := &t.peers[id].status
+	return current.Remote == c.Remote && c.Path < current.PathMTU
 }
 
 // Check finds peers that are firewalled or send frames but answer no probes, and drops outdated paths. Call it every few seconds.

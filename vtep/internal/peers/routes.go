@@ -18,7 +18,10 @@ import (
 // fallbackPath is the path MTU assumed for a peer without a route: the Ethernet default.
 const fallbackPath mtu.PathMTU = 1500
 
-var narrowDevice = &health.Check{Level: slog.LevelWarn, Message: "the underlay carries less than the usual 1500 bytes; adjusted the overlay, nothing to do"}
+var narrowDevice = &health.Check{
+	Level:   slog.LevelWarn,
+	Message: "the underlay carries less than the usual 1500 bytes; adjusted the overlay, nothing to do",
+}
 
 // Refresh looks up all routes again. The caller then calls Resize.
 func (t *Table) Refresh() {
@@ -49,7 +52,10 @@ func (t *Table) update(peers ...*peer) {
 	for _, p := range peers {
 		was, size, dead, outside := p.status, p.size(), p.deadPorts, p.outside
 		t.readRoute(p)
-		moved = moved || p.status.Remote != was.Remote || p.status.Local != was.Local || p.deadPorts != dead || p.outside != outside
+		addressChanged := p.status.Remote != was.Remote || p.status.Local != was.Local
+		if addressChanged || p.deadPorts != dead || p.outside != outside {
+			moved = true
+		}
 		if p.size() != size {
 			for n := range p.networks {
 				t.resized[n.Name] = true
@@ -103,7 +109,8 @@ func (t *Table) readRoute(p *peer) {
 	}
 	if err == nil {
 		p.routed = true
-		t.cfg.Health.SetText(narrowDevice, "device "+r.Device, textIf(route < fallbackPath, route), "device", r.Device, "underlay_mtu", r.MTU)
+		t.cfg.Health.SetText(narrowDevice, "device "+r.Device, textIf(route < fallbackPath, route),
+			"device", r.Device, "underlay_mtu", r.MTU)
 	}
 	family := mtu.FamilyOf(a.Addr)
 	s.PathMTU, s.Overhead = a.Path, mtu.Overhead(family, 0)

@@ -126,7 +126,9 @@ func (t *Table) statuses(probed map[netip.Addr]*pathmtu.PeerStatus) (out []Statu
 		for _, n := range slices.SortedFunc(maps.Keys(p.networks), func(a, b *network) int { return a.order - b.order }) {
 			s.Networks = append(s.Networks, n.Name)
 		}
-		s.Candidates = []CandidateStatus{{Remote: s.Remote, Local: s.Local, Origin: pathmtu.OriginStated.String(), State: unprobed, PathMTU: s.PathMTU, Chosen: true}}
+		s.Candidates = []CandidateStatus{{
+			Remote: s.Remote, Local: s.Local, Origin: pathmtu.OriginStated.String(), State: unprobed, PathMTU: s.PathMTU, Chosen: true,
+		}}
 		if at := probed[s.Address]; at != nil {
 			s.Candidates, s.Loss = candidatesOf(at), at.Loss
 		}
@@ -162,7 +164,8 @@ func (t *Table) Paths() []PathStatus {
 		p := pathOf(new(all[name]))
 		p.Settled = t.Prober == nil
 		if s := probed[name]; s != nil {
-			p.Settled, p.LearnedAt, p.Since, p.BlackHoles, p.Moves, p.Tests = s.Settled, s.LearnedAt, s.Since, s.BlackHoles, s.Moves, s.Tests
+			p.Settled, p.LearnedAt, p.Since = s.Settled, s.LearnedAt, s.Since
+			p.BlackHoles, p.Moves, p.Tests = s.BlackHoles, s.Moves, s.Tests
 			p.Loss, p.Heard = s.Loss, s.Heard
 		}
 		if id, ok := t.ID(name); ok {

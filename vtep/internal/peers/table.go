@@ -101,8 +101,9 @@ func New(cfg Config, endpoints Endpoints) (*Table, error) {
 		networks: map[string]*network{}, alone: map[string]bool{}, resized: map[string]bool{},
 	}
 	if cfg.Fast != nil {
-		t.firewall = readFirewall(cfg.Port, health.New(slog.New(slog.DiscardHandler))) // FollowFirewall reports a failure, if the VTEP starts
-		t.blocked, _ = hostnet.BlockedPeers()                                          // as an earlier process has left them
+		// FollowFirewall reports a failure, if the VTEP starts.
+		t.firewall = readFirewall(cfg.Port, health.New(slog.New(slog.DiscardHandler)))
+		t.blocked, _ = hostnet.BlockedPeers() // as an earlier process has left them
 	}
 	if cfg.Probes == nil {
 		return t, nil

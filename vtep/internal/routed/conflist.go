@@ -62,11 +62,19 @@ func parseSettings(text []byte) (s settings, err error) {
 		if p.Type != "ptp" {
 			continue
 		}
-		s = settings{noMasquerade: p.IPMasq == false, ptpMasquerades: p.IPMasq == true, blockMetadata: p.OverlaydBlockMetadata != nil && p.OverlaydBlockMetadata != false}
+		s = settings{
+			noMasquerade:   p.IPMasq == false,
+			ptpMasquerades: p.IPMasq == true,
+			blockMetadata:  p.OverlaydBlockMetadata != nil && p.OverlaydBlockMetadata != false,
+		}
 		invalid := func(p netip.Prefix) bool { return !p.IsValid() || p.Addr().Is4In6() }
-		if p.OverlaydAllowFrom != nil && json.Unmarshal(p.OverlaydAllowFrom, &s.allowFrom) != nil || len(s.allowFrom) > maxAllowFrom || slices.ContainsFunc(s.allowFrom, invalid) {
+		if p.OverlaydAllowFrom != nil {
+			err = json.Unmarshal(p.OverlaydAllowFrom, &s.allowFrom)
+		}
+		if err != nil || len(s.allowFrom) > maxAllowFrom || slices.ContainsFunc(s.allowFrom, invalid) {
 			s.allowFrom = nil
-			err = fmt.Errorf(`"overlaydAllowFrom" is ignored, because it is not a list of at most %d prefixes: write it like ["192.0.2.0/24"]`, maxAllowFrom)
+			err = fmt.Errorf(`"overlaydAllowFrom" is ignored, because it is not a list of at most %d prefixes: `+
+				`write it like ["192.0.2.0/24"]`, maxAllowFrom)
 		}
 		break
 	}

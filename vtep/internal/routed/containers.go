@@ -24,7 +24,10 @@ func containersOf(routes []netlink.Route, blocks []netip.Prefix) map[int][]netip
 	out := map[int][]netip.Addr{}
 	for _, r := range routes {
 		// The kernel adds a route for the IPv6 address that the host has on each veth.
-		if p := route.Destination(&r); p.IsSingleIP() && r.Type == unix.RTN_UNICAST && r.Protocol != unix.RTPROT_KERNEL && r.Gw == nil && slices.ContainsFunc(blocks, p.Overlaps) {
+		configured := r.Protocol != unix.RTPROT_KERNEL
+		p := route.Destination(&r)
+		toNeighbor := p.IsSingleIP() && r.Type == unix.RTN_UNICAST && r.Gw == nil
+		if configured && toNeighbor && slices.ContainsFunc(blocks, p.Overlaps) {
 			out[r.LinkIndex] = append(out[r.LinkIndex], p.Addr())
 		}
 	}
@@ -33,7 +36,8 @@ func containersOf(routes []netlink.Route, blocks []netip.Prefix) map[int][]netip
 
 // Veth returns the host's end of the veth of the container that has an address, or nil.
 func (h *Host) Veth(a netip.Addr) *netlink.LinkAttrs {
-	if routes, _ := netlink.RouteGet(a.AsSlice()); len(routes) > 0 && slices.ContainsFunc(h.Spec().Blocks, func(p netip.Prefix) bool { return p.Contains(a) }) {
+	routes, _ := netlink.RouteGet(a.AsSlice())
+	if len(routes) > 0 && slices.ContainsFunc(h.Spec().Blocks, func(p netip.Prefix) bool { return p.Contains(a) }) {
 		if veth := vethAt(routes[0].LinkIndex); veth != nil && veth.Name != h.Spec().Device {
 			return veth
 		}
@@ -74,7 +78,8 @@ func (h *Host) fit(containers map[int][]netip.Addr, device *netlink.LinkAttrs) (
 		for _, veth := range due[id] {
 			if failed := resize(veth, netns, want, slices.ContainsFunc(containers[veth.Index], netip.Addr.Is6)); failed != nil {
 				veths[veth.Index] = fitted{name: veth.Name}
-				err = cmp.Or(err, fmt.Errorf("set the MTU and the offloads of the container with %v: %w", containers[veth.Index][0], failed))
+				address := containers[veth.Index][0]
+				err = cmp.Or(err, fmt.Errorf("set the MTU and the offloads of the container with %v: %w", address, failed))
 			} else {
 				veths[veth.Index] = fitted{veth.Name, want, true}
 			}

@@ -76,7 +76,9 @@ type Host struct {
 }
 
 // Open applies a spec, and keeps it applied until Close. fast may be nil.
-func Open(network string, vni addr.VNI, spec *Spec, rules *ruleset.Applier, fast *tables.Network, log *slog.Logger, tracker *health.Tracker) (*Host, error) {
+func Open(
+	network string, vni addr.VNI, spec *Spec, rules *ruleset.Applier, fast *tables.Network, log *slog.Logger, tracker *health.Tracker,
+) (*Host, error) {
 	ctx, stop := context.WithCancel(context.Background())
 	changes, err := link.Watch(ctx, log)
 	if err != nil {

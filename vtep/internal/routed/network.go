@@ -25,7 +25,8 @@ type snapshot struct {
 func (s *Spec) network(vni addr.VNI, found *snapshot) *ruleset.Network {
 	old := s.Legacy || s.NoSourceCheck
 	r := &ruleset.Routed{
-		VNI: uint32(vni), Blocks: s.Blocks, Allowed: s.Permit.Addresses, Router: s.Permit.Router, AllowFrom: found.allowFrom, CheckSources: !old,
+		VNI: uint32(vni), Blocks: s.Blocks, Allowed: s.Permit.Addresses, Router: s.Permit.Router,
+		AllowFrom: found.allowFrom, CheckSources: !old,
 		Index: found.device.Index, Remote: maps.Clone(s.Remote),
 	}
 	switch {
