@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
@@ -160,5 +161,54 @@ func TestClosedInBothFamilies(t *testing.T) {
 			closed(1, forward.OtherNetwork, w.containers[1], a)
 			closed(0, forward.NotPublished, w.outside, a)
 		}
+	}
+}
+
+// Established connections leave the forward chain early, but not those that are older than a rule against them. The metadata addresses
+// belong to the test's own server.
+func TestClosedToEstablishedConnections(t *testing.T) {
+	linktest.Need(t, "ip", "nft")
+	w := newWorld(t)
+	w.routeInside(t)
+	linktest.In(t, w.host, func() { // it turns conntrack on
+		linktest.NFT(t, "table inet other { chain c { type filter hook forward priority 0; ct state new counter; }; }")
+	})
+	services := []netip.Addr{netip.MustParseAddr("169.254.169.254"), netip.MustParseAddr("fd20:ce::254")}
+	shell(t, w.outside, "ip address add %v dev eth0; ip address add %v dev eth0 nodad", services[0], services[1])
+	flows := map[net.Conn]forward.DropReason{}
+	establish := func(netns string, to netip.Addr, reason forward.DropReason) {
+		var listener *net.UDPConn
+		linktest.In(t, netns, func() { listener = linktest.UDP(t, netip.AddrPortFrom(to, 80)) })
+		linktest.In(t, w.containers[0], func() {
+			client, err := net.Dial("udp", listener.LocalAddr().String())
+			linktest.Must(t, err)
+			t.Cleanup(func() { client.Close() })
+			deadline, buffer := time.Now().Add(linktest.Patience), make([]byte, 1)
+			_, err = client.Write(buffer)
+			linktest.Must(t, err, client.SetReadDeadline(deadline), listener.SetReadDeadline(deadline))
+			_, from, err := listener.ReadFrom(buffer)
+			linktest.Must(t, err)
+			_, err = listener.WriteTo(buffer, from)
+			linktest.Must(t, err)
+			_, err = client.Read(buffer)
+			linktest.Must(t, err)
+			flows[client] = reason
+		})
+	}
+	for f, service := range services {
+		shell(t, w.host, "ip route add %v via %v", service, server[f])
+		establish(w.outside, service, forward.MetadataClosed)
+		establish(w.containers[1], inside(1, 2)[f], forward.OtherNetwork)
+	}
+	linktest.In(t, w.host, func() { // a Table deletes no conntrack entries
+		var table ruleset.Table
+		_, err := table.WriteBridged(&ruleset.Spec{Networks: []ruleset.Network{{Device: w.networks[0].Device}, {Device: w.networks[1].Device}}})
+		linktest.Must(t, err, table.Close())
+	})
+	for client, reason := range flows {
+		w.dropped(t, 0, reason, fmt.Sprint("a flow to ", client.RemoteAddr()), func() {
+			_, err := client.Write([]byte{1})
+			linktest.Must(t, err)
+		})
 	}
 }

@@ -43,6 +43,8 @@ const (
 
 // countsPeerRedirects reports whether the kernel counts a packet of redirect_peer as received by the container, which Linux does since
 // 6.7. On older kernels the shortcut transmits at the port, so that `docker stats` still shows a container's downloads.
+//
+// It reads the version, because a trial would need two namespaces and a veth at each start. Missing a backport costs only speed.
 func countsPeerRedirects() bool {
 	const first = 6<<16 | 7<<8
 	version, err := features.LinuxVersionCode()
