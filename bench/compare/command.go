@@ -82,7 +82,7 @@ func Command() *cobra.Command {
 	f.Uint16Var(&s.kernelPort, "kernel-port", defaultKernelPort, "with --to: UDP `port` of both nodes for the kernel's VXLAN device")
 	f.BoolVar(&s.overview, "overview", false, "measure containers in a lab with a simulated NIC, and print a summary")
 	f.StringSliceVar(&s.wires, "wires", []string{wireCard.name}, "with --overview: `names` of the simulated links: "+
-		"card, a NIC with offloads, and vm, which lacks tunnel and UDP segmentation offload")
+		"card, a NIC with offloads; rss, the same with several receive queues; and vm, which lacks tunnel and UDP segmentation offload")
 	f.BoolVar(&s.loaded, "loaded", false, "with --to and --overview: also measure latency under load from a bulk flow, which uses "+
 		loadedCongestion+" unless you give --congestion-control")
 	f.BoolVar(&s.local, "local-paths", false,

@@ -18,6 +18,7 @@ type wire struct {
 	offloads    map[string]bool // differences from a default veth; see testbed.HostSpec
 	ipv6        bool            // the underlay is IPv6 only
 	card        bool            // a bridge joins the hosts, which receive as from a network card; see testbed.HostSpec
+	multiqueue  bool            // that card has several receive queues
 }
 
 // address returns the underlay address of host n.
@@ -40,6 +41,12 @@ var (
 	wireIPv6 = wire{name: "ipv6", about: "wire with tunnel offload and IPv6 between the hosts", help: ", over an IPv6 underlay", ipv6: true}
 	wireCard = wire{name: "card", about: "bridge that delivers single frames to devices with GRO, as network cards do",
 		help: ", on a simulated NIC: MTU-sized frames and GRO", card: true}
+	wireRSS = wire{
+		name:       "rss",
+		about:      "bridge that delivers single frames to devices with GRO and several receive queues, as server cards do",
+		card:       true,
+		multiqueue: true,
+	}
 	wireVM = wire{
 		name:     "vm",
 		about:    "wire that carries single frames, from uplinks without tunnel or UDP segmentation offload, as on many cloud VMs",
@@ -222,11 +229,12 @@ func (c *contender) hosts(name string, n int, t testbed.Topology) testbed.Scenar
 	sc := testbed.Scenario{Name: name, About: c.about, Topology: t}
 	for i := range n {
 		sc.Hosts = append(sc.Hosts, testbed.HostSpec{
-			Name:     fmt.Sprintf("h%d", i+1),
-			Underlay: []netip.Prefix{c.wire.address(byte(i + 1))},
-			Offloads: c.wire.offloads,
-			Card:     c.wire.card,
-			Overlayd: testbed.OverlaydSettings{Disable: c.disable, BusyPoll: c.busyPoll},
+			Name:       fmt.Sprintf("h%d", i+1),
+			Underlay:   []netip.Prefix{c.wire.address(byte(i + 1))},
+			Offloads:   c.wire.offloads,
+			Card:       c.wire.card,
+			Multiqueue: c.wire.multiqueue,
+			Overlayd:   testbed.OverlaydSettings{Disable: c.disable, BusyPoll: c.busyPoll},
 		})
 	}
 	return sc

@@ -40,7 +40,7 @@ func overviewContenders() []contender {
 }
 
 // overviewWires returns the wires that --wires can name.
-func overviewWires() []wire { return []wire{wireCard, wireVM} }
+func overviewWires() []wire { return []wire{wireCard, wireVM, wireRSS} }
 
 // nameOn returns the name of a contender of an overview on a wire.
 func nameOn(w wire, contender string) string {
@@ -92,7 +92,7 @@ func newOverview(ctx context.Context, s *settings) (_ *overview, err error) {
 		return nil, err
 	}
 	if len(s.wires) == 0 {
-		return nil, fmt.Errorf("--wires is empty: give %s, %s or both", wireCard.name, wireVM.name)
+		return nil, fmt.Errorf("--wires is empty: give one or more of %s, %s and %s", wireCard.name, wireVM.name, wireRSS.name)
 	}
 	v.wires, err = chooseNamed("wire", overviewWires(), s.wires, func(w wire) string { return w.name })
 	if err != nil {

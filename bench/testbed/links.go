@@ -19,6 +19,7 @@ import (
 const (
 	hostLink   = "eth0" // a host's end of its veth
 	bridgeName = "br0"  // in the router namespace of a bridged lab
+	cardQueues = 32     // with HostSpec.Multiqueue; two flows rarely share one
 )
 
 // hostSettings returns sysctls that make addresses usable immediately and suppress background traffic. Apply them
@@ -55,6 +56,9 @@ func (l *Lab) connect(h *Host) error {
 		PeerName:      hostLink,
 		PeerNamespace: netlink.NsFd(int(h.handle)),
 		PeerMTU:       uint32(spec.MTU),
+	}
+	if spec.Multiqueue {
+		veth.NumTxQueues, veth.NumRxQueues = cardQueues, cardQueues
 	}
 	if err := l.router.nl.LinkAdd(veth); err != nil {
 		return fmt.Errorf("make the link between %s and the router: %w", spec.Name, err)

@@ -71,6 +71,9 @@ type HostSpec struct {
 	Overlayd OverlaydSettings `yaml:"overlayd,omitempty"`
 	// Card imitates a physical NIC on receive: the router's end segments all superframes, and eth0 has GRO enabled.
 	Card bool `yaml:"card,omitempty"`
+	// Multiqueue spreads the flows of a Card over several receive queues, as RSS does. A veth polls a queue on the core that sends to it.
+	// With one queue, a request's core therefore goes on to receive the frames of a bulk flow, and the request waits for its CPU.
+	Multiqueue bool `yaml:"-"`
 	// Floating is a floating IP that the router NATs to the host, including for hosts on the same subnet. A cluster
 	// host advertises only this address, and nodes join through the first host's. A routed host is reachable only at
 	// this address.
