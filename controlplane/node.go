@@ -202,7 +202,8 @@ func (m *member) bind(machine string) {
 	}
 	m.file.set(func(l *local) { l.Machine = machine }) // saved with the next change
 	if was != "" {
-		m.log.Warn("the data directory comes from another machine, which does not answer, so this one replaces it. If both should run, run `overlayctl leave --force` on one of them and join again",
+		m.log.Warn("the data directory comes from another machine, which does not answer, so this one replaces it. "+
+			"If both should run, run `overlayctl leave --force` on one of them and join again",
 			"was", was, "is", machine)
 	}
 }

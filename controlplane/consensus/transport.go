@@ -127,7 +127,8 @@ func (t *transport) AppendEntries(
 				p.match, p.committed, p.missed = max(p.match, match), max(p.committed, min(match, q.LeaderCommitIndex)), false
 			default:
 				if a.LastLog < p.match {
-					t.log.Error("a manager lost log entries that it had confirmed, probably because its disk was rolled back; sending them again. Do not roll back a manager's disk: remove the manager, and let it join again",
+					t.log.Error("a manager lost log entries that it had confirmed, probably because its disk was rolled back; "+
+						"sending them again. Do not roll back a manager's disk: remove the manager, and let it join again",
 						"id", id, "confirmed", p.match, "has", a.LastLog)
 				}
 				p.match, p.missed = 0, true

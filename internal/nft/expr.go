@@ -128,7 +128,10 @@ type anonymousLookup struct {
 
 // Among matches if register 1 is one of the keys, or with invert if it is none of them.
 func Among(kind nftables.SetDatatype, invert bool, keys ...[]byte) expr.Any {
-	l := &anonymousLookup{Lookup: expr.Lookup{SourceRegister: 1, Invert: invert}, set: nftables.Set{Name: "__set%d", Anonymous: true, Constant: true, KeyType: kind}}
+	l := &anonymousLookup{
+		Lookup: expr.Lookup{SourceRegister: 1, Invert: invert},
+		set:    nftables.Set{Name: "__set%d", Anonymous: true, Constant: true, KeyType: kind},
+	}
 	for _, k := range keys {
 		l.elements = append(l.elements, nftables.SetElement{Key: k})
 	}
@@ -157,7 +160,10 @@ func Jump(chain string) []expr.Any {
 // SYN matches the TCP segments that may carry an MSS option (RFC 9293, section 3.1).
 func SYN() []expr.Any {
 	const flags, syn, rst = 13, 2, 4
-	return append(Protocol(unix.IPPROTO_TCP), Masked(Field{expr.PayloadBaseTransportHeader, flags, 1}.Load(), []byte{syn | rst}, []byte{syn})...)
+	return append(
+		Protocol(unix.IPPROTO_TCP),
+		Masked(Field{expr.PayloadBaseTransportHeader, flags, 1}.Load(), []byte{syn | rst}, []byte{syn})...,
+	)
 }
 
 // SYNOrReset matches the TCP segments that open or abort a connection.
@@ -170,7 +176,11 @@ func SYNOrReset() []expr.Any {
 // aborts its connection also sets ACK.
 func StrayReset() []expr.Any {
 	const flags, rst = 13, 4
-	return slices.Concat(Protocol(unix.IPPROTO_TCP), Field{expr.PayloadBaseTransportHeader, flags, 1}.Is(rst), ConntrackBits(expr.CtKeySTATE, expr.CtStateBitINVALID))
+	return slices.Concat(
+		Protocol(unix.IPPROTO_TCP),
+		Field{expr.PayloadBaseTransportHeader, flags, 1}.Is(rst),
+		ConntrackBits(expr.CtKeySTATE, expr.CtStateBitINVALID),
+	)
 }
 
 // ClampMSS is "tcp option maxseg size set rt mtu". The kernel takes the smaller of the routes to both ends, and never raises an MSS.

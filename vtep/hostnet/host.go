@@ -166,7 +166,8 @@ func (h *Host) Status() Status {
 		out.Findings = append(out.Findings, Finding{
 			Check: "clamp_mss", Problem: fmt.Sprintf("the MSS of connections through %v is not lowered", h.cfg.Clamp), Remedy: failure,
 		})
-	} else if clamped = h.cfg.Clamp; len(clamped) > 0 {
+	} else if len(h.cfg.Clamp) > 0 {
+		clamped = h.cfg.Clamp
 		counts, _ = h.table.Counts(mssPart)
 	}
 	h.mu.Lock()

@@ -105,7 +105,10 @@ func (f flows) in(set string, wanted bool) []expr.Any {
 
 // put adds the peer to a set, or renews its timeout.
 func (f flows) put(set string, timeout time.Duration) []expr.Any {
-	return []expr.Any{f.address(true).Load(), &expr.Dynset{SrcRegKey: 1, SetName: f.setName(set), Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: timeout}}
+	return []expr.Any{
+		f.address(true).Load(),
+		&expr.Dynset{SrcRegKey: 1, SetName: f.setName(set), Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: timeout},
+	}
 }
 
 func (f flows) remove(set string) []expr.Any {
@@ -133,7 +136,8 @@ func (f flows) choose(w *hostrules.Writer) {
 	}
 	w.Rule("tracked VXLAN of this peer was dropped: try untracked", failed, f.in(tracked, true), begin, note, f.remove(tracked))
 	w.Rule("untracked VXLAN of this peer was dropped: try tracked", failed, begin, note, f.put(tracked, trackedTime))
-	w.Rule("check whether VXLAN of this peer passes the firewall", nft.OfFamily(f.own), f.in(checked, false), begin, f.put(pending, pendingTime))
+	w.Rule("check whether VXLAN of this peer passes the firewall",
+		nft.OfFamily(f.own), f.in(checked, false), begin, f.put(pending, pendingTime))
 	w.Rule("VXLAN is not tracked", nft.OfFamily(f.own), f.in(tracked, false), []expr.Any{&expr.Notrack{}})
 }
 
@@ -162,7 +166,13 @@ func others(vnis []uint32) hostrules.Part {
 
 // forPort returns a base chain and the chain with its rules. Every packet of the host passes the base chain, so that has only one cheap
 // rule.
-func forPort(name string, hook *nftables.ChainHook, priority nftables.ChainPriority, port uint16, rules func(*hostrules.Writer)) []hostrules.Chain {
+func forPort(
+	name string,
+	hook *nftables.ChainHook,
+	priority nftables.ChainPriority,
+	port uint16,
+	rules func(*hostrules.Writer),
+) []hostrules.Chain {
 	inner := hostrules.Chain{Name: name + "_port", Rules: func(w *hostrules.Writer) {
 		w.Rule("the port may be shared", nft.Protocol(unix.IPPROTO_UDP), nft.Jump(othersPart+"_"+othersChain))
 		rules(w)
@@ -197,7 +207,8 @@ func untracked(addresses []netip.Addr, port uint16) hostrules.Part {
 			for _, a := range addresses {
 				f := flows{a, d.incoming}
 				w.Rule("VXLAN of this peer passes the firewall: keep its mode",
-					f.isVXLAN(), f.in(pending, true), f.remove(pending), f.remove(blocked), f.in(tracked, true), f.put(tracked, trackedTime))
+					f.isVXLAN(), f.in(pending, true), f.remove(pending), f.remove(blocked),
+					f.in(tracked, true), f.put(tracked, trackedTime))
 			}
 		})
 		part.Chains = slices.Concat(part.Chains, before, after)

@@ -30,7 +30,9 @@ func matches(pattern, device string) bool {
 // counter returns the name of the counter for a device. nft cannot parse other characters in its own output.
 func counter(pattern string) string {
 	return strings.Map(func(r rune) rune {
-		if 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9' || r == '-' {
+		letter := 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z'
+		digit := '0' <= r && r <= '9'
+		if letter || digit || r == '-' {
 			return r
 		}
 		return '_'
@@ -43,8 +45,10 @@ func clamp(devices []string) hostrules.Part {
 		Name: "forward", Type: nftables.ChainTypeFilter, Hook: nftables.ChainHookForward, Priority: nftables.ChainPriorityMangle,
 		Rules: func(w *hostrules.Writer) {
 			for _, d := range devices {
-				w.Rule("clamp the MSS from "+d+" to the route", nft.Device(expr.MetaKeyIIFNAME, d), nft.SYN(), w.Count(counter(d)), nft.ClampMSS())
-				w.Rule("clamp the MSS to "+d+" to the route", nft.Device(expr.MetaKeyOIFNAME, d), nft.SYN(), w.Count(counter(d)), nft.ClampMSS())
+				w.Rule("clamp the MSS from "+d+" to the route",
+					nft.Device(expr.MetaKeyIIFNAME, d), nft.SYN(), w.Count(counter(d)), nft.ClampMSS())
+				w.Rule("clamp the MSS to "+d+" to the route",
+					nft.Device(expr.MetaKeyOIFNAME, d), nft.SYN(), w.Count(counter(d)), nft.ClampMSS())
 			}
 		},
 	}}}

@@ -70,12 +70,22 @@ func (b *builder) bridged(networks []*Network, noTransit Families, sourcePorts m
 		for _, n := range networks {
 			chains[string(nft.DeviceName(n.Device))] = n.name(m[1])
 		}
-		set := nftables.Set{Name: m[0], IsMap: true, KeyType: nftables.TypeIFName, DataType: nftables.TypeVerdict, KeyByteOrder: binaryutil.NativeEndian}
+		set := nftables.Set{
+			Name:         m[0],
+			IsMap:        true,
+			KeyType:      nftables.TypeIFName,
+			DataType:     nftables.TypeVerdict,
+			KeyByteOrder: binaryutil.NativeEndian,
+		}
 		b.Sets = append(b.Sets, nft.Set{Set: set, Elements: chains})
 	}
 	for _, n := range networks {
 		b.network(n)
-		lists := networkLists{host: b.list(n.name("host"), n.Host), aside: b.list(n.name("aside"), n.Aside), containers: b.list(n.name("containers"), n.Containers)}
+		lists := networkLists{
+			host:       b.list(n.name("host"), n.Host),
+			aside:      b.list(n.name("aside"), n.Aside),
+			containers: b.list(n.name("containers"), n.Containers),
+		}
 		b.chain(n.name("into"), []any{&lists, n.Subnets}, func(r *nft.Rules) { n.masqueradeIngress(r, &lists) })
 		if len(n.Published) > 0 {
 			b.chain(n.name("ports"), n.Published, n.addDNATRules)
@@ -142,7 +152,8 @@ func (b *builder) closeTransit(f Families) {
 			r.Add("this host is no router: set net.ipv4.ip_forward=1 to make it one", nft.OfFamily(netip.IPv4Unspecified()), countAndDrop)
 		}
 		if f.IPv6 {
-			r.Add("this host is no router: set net.ipv6.conf.all.forwarding=1 to make it one", nft.OfFamily(netip.IPv6Unspecified()), countAndDrop)
+			r.Add("this host is no router: set net.ipv6.conf.all.forwarding=1 to make it one",
+				nft.OfFamily(netip.IPv6Unspecified()), countAndDrop)
 		}
 	})
 }

@@ -71,7 +71,8 @@ func (n *Network) filterEgress(r *nft.Rules) {
 	}
 	// Such packets skip NAT. They would also pass the rules below: a test of ct status or ct direction never matches them.
 	if n.masquerades() {
-		r.Add("drop untracked egress packets, which cannot be masqueraded", untracked, nft.Not(to(n.Device)), n.countAndDrop(conntrackInvalid))
+		r.Add("drop untracked egress packets, which cannot be masqueraded",
+			untracked, nft.Not(to(n.Device)), n.countAndDrop(conntrackInvalid))
 	} else {
 		r.Add("drop untracked packets for other networks", untracked, to(anyGateway), n.countAndDrop(conntrackInvalid))
 	}

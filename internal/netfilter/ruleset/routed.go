@@ -65,7 +65,8 @@ func (n *Network) masqueradeRouted(r *nft.Rules) {
 	}
 	for _, s := range n.Subnets {
 		if i := slices.IndexFunc(n.Host, s.Contains); i >= 0 && !n.Routed.Router {
-			r.Add("other hosts accept only addresses of this host", to(n.Device), within(nft.Destination, s), nft.Not(is(nft.Source, n.Host[i])), masquerade)
+			r.Add("other hosts accept only addresses of this host",
+				to(n.Device), within(nft.Destination, s), nft.Not(is(nft.Source, n.Host[i])), masquerade)
 		}
 		r.Add("to a container", within(nft.Destination, s), accept)
 	}
@@ -78,7 +79,10 @@ func (n *Network) masqueradeRouted(r *nft.Rules) {
 
 // checkSources drops spoofed sources. On a bridged network, package guard does that at the container's port.
 func (b *builder) checkSources(n *Network) {
-	veths := nft.Set{Set: nftables.Set{Name: n.name("veths"), KeyType: nftables.TypeIFName, KeyByteOrder: binaryutil.NativeEndian}, Elements: map[string]string{}}
+	veths := nft.Set{
+		Set:      nftables.Set{Name: n.name("veths"), KeyType: nftables.TypeIFName, KeyByteOrder: binaryutil.NativeEndian},
+		Elements: map[string]string{},
+	}
 	for _, name := range n.Routed.Veths {
 		veths.Elements[string(nft.DeviceName(name))] = ""
 	}
@@ -89,11 +93,16 @@ func (b *builder) checkSources(n *Network) {
 	})
 	b.chain(n.name("spoofed"), n.Subnets, func(r *nft.Rules) {
 		for _, p := range []string{"ff02::/16", "fe80::/10"} {
-			r.Add("neighbour discovery begins before the route exists", within(nft.Destination, netip.MustParsePrefix(p)), nft.Protocol(unix.IPPROTO_ICMPV6), accept)
+			r.Add("neighbour discovery begins before the route exists",
+				within(nft.Destination, netip.MustParsePrefix(p)), nft.Protocol(unix.IPPROTO_ICMPV6), accept)
 		}
 		for _, s := range n.Subnets {
 			r.Add("the address of another container", within(nft.Source, s), countAndDrop)
 		}
-		r.Add("a container has only its own addresses", []expr.Any{&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: 1}, &expr.Lookup{SourceRegister: 1, SetName: veths.Name}}, countAndDrop)
+		r.Add("a container has only its own addresses",
+			[]expr.Any{
+				&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: 1},
+				&expr.Lookup{SourceRegister: 1, SetName: veths.Name},
+			}, countAndDrop)
 	})
 }

@@ -43,7 +43,9 @@ func (s *Spec) rules(include func(part) bool) *nft.Ruleset {
 		b.markReplies(s)
 	}
 	if include(policyPart) && s.Pods != nil {
-		b.Chains, b.Sets, b.Counters = append(b.Chains, s.Pods.Chains...), append(b.Sets, s.Pods.Sets...), append(b.Counters, s.Pods.Counters...)
+		b.Chains = append(b.Chains, s.Pods.Chains...)
+		b.Sets = append(b.Sets, s.Pods.Sets...)
+		b.Counters = append(b.Counters, s.Pods.Counters...)
 	}
 	return &b.Ruleset
 }

@@ -15,7 +15,9 @@ import (
 // No rule in this file uses conntrack, because that would turn it on for a host that has no NAT.
 
 // containerDevices are the interfaces behind which overlayd and the usual runtimes have containers.
-var containerDevices = []string{anyGateway, anyVeth, "cali*", "virbr*", "docker*", "br-*", "podman*", "cni*", "nerdctl*", "lxcbr*", "lxdbr*"}
+var containerDevices = []string{
+	anyGateway, anyVeth, "cali*", "virbr*", "docker*", "br-*", "podman*", "cni*", "nerdctl*", "lxcbr*", "lxdbr*",
+}
 
 // fromHost is "fib saddr type local".
 var fromHost = nft.Equal(
@@ -37,7 +39,10 @@ func (b *builder) guardVXLANPort(c *Cluster, uplinks []string) {
 	vxlan, nodes := toPort(unix.IPPROTO_UDP, c.VXLANPort), b.list(clusterPart.name("nodes"), c.Nodes)
 	countAndDrop, tag := b.counter(clusterPart.name(vxlanPortClosed)), binary.NativeEndian.AppendUint32(nil, forwardedTag)
 	setPriority := func(value []byte) []expr.Any {
-		return []expr.Any{&expr.Immediate{Register: 1, Data: value}, &expr.Meta{Key: expr.MetaKeyPRIORITY, SourceRegister: true, Register: 1}}
+		return []expr.Any{
+			&expr.Immediate{Register: 1, Data: value},
+			&expr.Meta{Key: expr.MetaKeyPRIORITY, SourceRegister: true, Register: 1},
+		}
 	}
 	inputs := []any{c.VXLANPort, nodes, uplinks}
 	filter := func(name string, hook *nftables.ChainHook, priority *nftables.ChainPriority, rules func(*nft.Rules)) {

@@ -166,7 +166,8 @@ func (a *Addresses) logLost(c controlplane.Choice, now []netip.Addr) {
 			a.had[x] = true
 		case had:
 			a.had[x] = false
-			a.log.Warn("this host lost an address that it advertises: add the address again, or run `overlayctl node update --advertise` with another one, or with auto to follow the host",
+			a.log.Warn("this host lost an address that it advertises: add the address again, "+
+				"or run `overlayctl node update --advertise` with another one, or with auto to follow the host",
 				"address", x)
 		}
 	}

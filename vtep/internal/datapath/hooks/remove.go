@@ -71,7 +71,9 @@ func clearSandbox(vni addr.VNI, host uint64) error {
 				bpf.Hook{Device: d.Index}.Remove(func(a bpf.Attached) bool { // an encrypted network may be served without a transit veth
 					return strings.HasPrefix(a.Name, "overlayd_") && (a.Name != tables.PortName || tables.Headless(a.ID))
 				}),
-				bpf.Hook{Device: d.Index, Egress: true}.Remove(func(a bpf.Attached) bool { return a.Name == tables.FlowName && tables.Headless(a.ID) }))
+				bpf.Hook{Device: d.Index, Egress: true}.Remove(func(a bpf.Attached) bool {
+					return a.Name == tables.FlowName && tables.Headless(a.ID)
+				}))
 		}
 		return err
 	}), box.Close())

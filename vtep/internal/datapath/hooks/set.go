@@ -64,7 +64,14 @@ type Set struct {
 
 // New returns a Set without attachments.
 func New(cfg Config) *Set {
-	s := &Set{cfg: cfg, opened: time.Now(), wake: loop.NewSignal(), networks: map[*Network]bool{}, encrypted: map[*Network]bool{}, opening: map[*Network]bool{}}
+	s := &Set{
+		cfg:       cfg,
+		opened:    time.Now(),
+		wake:      loop.NewSignal(),
+		networks:  map[*Network]bool{},
+		encrypted: map[*Network]bool{},
+		opening:   map[*Network]bool{},
+	}
 	s.underlay, s.closing = underlay{set: s, retry: retry}, sync.OnceValue(time.Now)
 	return s
 }

@@ -103,7 +103,8 @@ func (s *Set) clearRelays() {
 	addresses, _ := netlink.AddrList(nil, netlink.FAMILY_ALL) // a change during the dump triggers another call
 	for _, a := range addresses {
 		if network, is := relays[a.LinkIndex]; is && netlink.AddrDel(nil, &a) == nil {
-			s.cfg.Log.Warn("removed an address from the transit veth of a network; configure the host's network manager to ignore devices named ovl-*",
+			s.cfg.Log.Warn("removed an address from the transit veth of a network; "+
+				"configure the host's network manager to ignore devices named ovl-*",
 				"network", network, "address", a.IPNet)
 		}
 	}

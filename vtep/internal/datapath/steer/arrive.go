@@ -299,7 +299,11 @@ func (p *Port) Assign(b *bpf.Program) {
 			})
 			b.Add(asm.FnJiffies64.Call(), asm.Mov.Reg(now, asm.R0))
 			p.findSource(b, sourceAt, noted)
-			b.Add(asm.StoreMem(asm.R0, sourceOwn, now, asm.DWord), asm.Mov.Imm(asm.R1, 0), asm.StoreMem(asm.R0, sourceTicks, asm.R1, asm.DWord))
+			b.Add(
+				asm.StoreMem(asm.R0, sourceOwn, now, asm.DWord),
+				asm.Mov.Imm(asm.R1, 0),
+				asm.StoreMem(asm.R0, sourceTicks, asm.R1, asm.DWord),
+			)
 			p.findSlot(b, asm.RFP, sourceAt, addressLen, sourceAt+addressLen)
 			b.Add(asm.LoadMem(asm.R1, slot, slotTag, asm.DWord), asm.JNE.Reg(asm.R1, tag, noted))
 			b.Add(asm.Mov.Imm(asm.R1, 0), asm.StoreMem(slot, slotUntil, asm.R1, asm.DWord))

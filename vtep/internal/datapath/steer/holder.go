@@ -44,16 +44,21 @@ type holder struct {
 // openHolder takes over the holder of the previous process, or makes one.
 func openHolder(at netip.AddrPort, store *fdstore.Store) (*holder, error) {
 	h := &holder{namespace: -1, claim: -1, slot: store.Slot(holderKey+at.Addr().String(), at.Port())}
-	var err error
-	if fds := h.slot.Take(3, nil); fds != nil {
-		err = h.inherit(fds)
-	} else if err = h.claimAddress(at); err == nil {
-		err = h.makeDevices(at, store)
-	}
-	if err != nil {
+	if err := h.open(at, store); err != nil {
 		return nil, errors.Join(err, h.Close())
 	}
 	return h, nil
+}
+
+func (h *holder) open(at netip.AddrPort, store *fdstore.Store) error {
+	fds := h.slot.Take(3, nil)
+	if fds != nil {
+		return h.inherit(fds)
+	}
+	if err := h.claimAddress(at); err != nil {
+		return err
+	}
+	return h.makeDevices(at, store)
 }
 
 func (h *holder) inherit(fds []int) (err error) {
@@ -125,7 +130,8 @@ func (h *holder) makeDevices(at netip.AddrPort, store *fdstore.Store) error {
 		if at.Addr().Is4() {
 			every = netip.IPv4Unspecified()
 		}
-		return fmt.Errorf("the kernel needs UDP port %d on all addresses, but %s has it", at.Port(), link.UDPPortOwner(netip.AddrPortFrom(every, at.Port())))
+		return fmt.Errorf("the kernel needs UDP port %d on all addresses, but %s has it",
+			at.Port(), link.UDPPortOwner(netip.AddrPortFrom(every, at.Port())))
 	}
 	if err == nil {
 		err = h.addSecond(c, at.Port())

@@ -62,9 +62,16 @@ type socketKey struct {
 func New(number uint16, receivers int, h *health.Tracker) (*Port, error) {
 	p := &Port{number: number, receivers: uint32(receivers), health: h, networks: map[addr.VNI]string{}}
 	for m, spec := range map[**ebpf.Map]ebpf.MapSpec{
-		&p.sockets:  {Name: "overlayd_socks", Type: ebpf.SockHash, KeySize: keyLen, ValueSize: 8, MaxEntries: maxSockets},
-		&p.sources:  {Name: "overlayd_srcs", Type: ebpf.LRUHash, KeySize: keyLen, ValueSize: sourceLen, MaxEntries: maxSources},
-		&p.vnis:     {Name: "overlayd_vnis", Type: ebpf.Hash, KeySize: 4, ValueSize: 4, MaxEntries: maxNetworks, Flags: unix.BPF_F_NO_PREALLOC},
+		&p.sockets: {Name: "overlayd_socks", Type: ebpf.SockHash, KeySize: keyLen, ValueSize: 8, MaxEntries: maxSockets},
+		&p.sources: {Name: "overlayd_srcs", Type: ebpf.LRUHash, KeySize: keyLen, ValueSize: sourceLen, MaxEntries: maxSources},
+		&p.vnis: {
+			Name:       "overlayd_vnis",
+			Type:       ebpf.Hash,
+			KeySize:    4,
+			ValueSize:  4,
+			MaxEntries: maxNetworks,
+			Flags:      unix.BPF_F_NO_PREALLOC,
+		},
 		&p.settings: {Name: "overlayd_steer", Type: ebpf.Array, KeySize: 4, ValueSize: settingsLen, MaxEntries: 1},
 	} {
 		var err error

@@ -16,16 +16,21 @@ import (
 
 var (
 	vniClash = &health.Check{
-		Level: slog.LevelWarn, Message: "another VXLAN device on the port uses the VNI of a network", Resolved: "the network has its VNI to itself again",
-		Name:   "vni_clash",
-		Effect: "frames are told apart by their source MAC address, so those of a container that this host does not know yet go to the other device",
+		Level:    slog.LevelWarn,
+		Message:  "another VXLAN device on the port uses the VNI of a network",
+		Resolved: "the network has its VNI to itself again",
+		Name:     "vni_clash",
+		Effect: "frames are told apart by their source MAC address, " +
+			"so those of a container that this host does not know yet go to the other device",
 		Remedy: "create the network again with an unused --vni, or give the other network another VNI",
 	}
 	cannotShare = &health.Check{
-		Level: slog.LevelWarn, Message: "cannot follow the other VXLAN devices on the port; will retry", Resolved: "following the other VXLAN devices on the port again",
-		Name:   "port_sharing",
-		Effect: "while the port is shared, frames may go to the wrong receiver and get lost",
-		Remedy: "make sure that the daemon has CAP_NET_ADMIN, free file descriptors and free memory",
+		Level:    slog.LevelWarn,
+		Message:  "cannot follow the other VXLAN devices on the port; will retry",
+		Resolved: "following the other VXLAN devices on the port again",
+		Name:     "port_sharing",
+		Effect:   "while the port is shared, frames may go to the wrong receiver and get lost",
+		Remedy:   "make sure that the daemon has CAP_NET_ADMIN, free file descriptors and free memory",
 	}
 )
 

@@ -52,6 +52,6 @@
 //
 // # Concurrency
 //
-// The methods are safe for concurrent use. Left takes no lock; Sent and Arrived do only if a route has a Filter. A nil *Tables means that the fast path is
-// off. The package starts no goroutines; Tables.Run uses its caller's. It must not import vtep.
+// The methods are safe for concurrent use. Left takes no lock; Sent and Arrived do only if a route has a Filter. A nil *Tables
+// means that the fast path is off. The package starts no goroutines; Tables.Run uses its caller's. It must not import vtep.
 package tables

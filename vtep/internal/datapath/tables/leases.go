@@ -28,7 +28,10 @@ const (
 // renewEvery is how long a lease of a Renewed peer is valid.
 const renewEvery = 5 * time.Second
 
-var cannotRevoke = &health.Check{Level: slog.LevelWarn, Message: "cannot revoke a lease of the fast path, which may bypass the host's firewall"}
+var cannotRevoke = &health.Check{
+	Level:   slog.LevelWarn,
+	Message: "cannot revoke a lease of the fast path, which may bypass the host's firewall",
+}
 
 // Epoch counts the revocations. A datagram earns a lease only if it has passed the firewall in the current epoch.
 type Epoch uint64

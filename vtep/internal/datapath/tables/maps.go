@@ -22,7 +22,14 @@ func (k *maker) make(name string, kind ebpf.MapType, key, value uintptr, entries
 	if k.err != nil {
 		return nil
 	}
-	m, err := ebpf.NewMap(&ebpf.MapSpec{Name: name, Type: kind, KeySize: uint32(key), ValueSize: uint32(value), MaxEntries: entries, Flags: flags})
+	m, err := ebpf.NewMap(&ebpf.MapSpec{
+		Name:       name,
+		Type:       kind,
+		KeySize:    uint32(key),
+		ValueSize:  uint32(value),
+		MaxEntries: entries,
+		Flags:      flags,
+	})
 	if err != nil {
 		k.err = fmt.Errorf("making the BPF map %s, which needs CAP_BPF: %w", name, err)
 	}

@@ -508,7 +508,12 @@ func (p *program) checkSize(offset int16, fail string) {
 	p.Field(asm.R0, bpf.SkbGSOSize)
 	p.Block(func(end string) {
 		p.Block(func(super string) {
-			p.Add(asm.JNE.Imm(asm.R0, 0, super), asm.JGT.Reg(asm.R3, asm.R4, fail), asm.Mov.Imm(asm.R2, 1), asm.Add.Imm(asm.R3, header.EthernetLen))
+			p.Add(
+				asm.JNE.Imm(asm.R0, 0, super),
+				asm.JGT.Reg(asm.R3, asm.R4, fail),
+				asm.Mov.Imm(asm.R2, 1),
+				asm.Add.Imm(asm.R3, header.EthernetLen),
+			)
 			p.Jump(end)
 		})
 		p.jumpIf(l4LenAt, asm.JEq, 0, p.slow(slowpath.Protocol))
@@ -609,7 +614,11 @@ func (p *program) readHeartbeat() {
 func (p *program) ifWatched(label string) {
 	p.Block(func(end string) {
 		p.ifHeadless(end)
-		p.Add(asm.LoadMapValue(asm.R1, p.t.state.m.FD(), stateWatchers), asm.LoadMem(asm.R1, asm.R1, 0, asm.DWord), asm.JNE.Imm(asm.R1, 0, label))
+		p.Add(
+			asm.LoadMapValue(asm.R1, p.t.state.m.FD(), stateWatchers),
+			asm.LoadMem(asm.R1, asm.R1, 0, asm.DWord),
+			asm.JNE.Imm(asm.R1, 0, label),
+		)
 	})
 }
 
@@ -664,7 +673,11 @@ func (p *program) count(m *ebpf.Map, key, counter int16) {
 		for i, at := range []int16{framesAt, bytesAt} { // each core has its own, so they need no atomic operations
 			field := counter + 8*int16(i)
 			p.get(asm.R1, at)
-			p.Add(asm.LoadMem(asm.R2, asm.R0, field, asm.DWord), asm.Add.Reg(asm.R2, asm.R1), asm.StoreMem(asm.R0, field, asm.R2, asm.DWord))
+			p.Add(
+				asm.LoadMem(asm.R2, asm.R0, field, asm.DWord),
+				asm.Add.Reg(asm.R2, asm.R1),
+				asm.StoreMem(asm.R0, field, asm.R2, asm.DWord),
+			)
 		}
 	})
 }

@@ -73,8 +73,11 @@ func (r *Route) filtered() bool {
 
 // Same reports whether r and o are equal, ignoring their source ports.
 func (r *Route) Same(o *Route) bool {
-	return r.Device == o.Device && r.RawIP == o.RawIP && r.Local == o.Local && r.Peer == o.Peer && r.NextHop == o.NextHop && r.TTL == o.TTL &&
-		r.MaxPacket == o.MaxPacket && r.Filter == o.Filter && slices.Equal(r.Exempt, o.Exempt) && maps.Equal(r.From, o.From) && maps.EqualFunc(r.Closed, o.Closed, slices.Equal)
+	sameDevice := r.Device == o.Device && r.RawIP == o.RawIP && r.MaxPacket == o.MaxPacket
+	sameHeader := r.Local == o.Local && r.Peer == o.Peer && r.NextHop == o.NextHop && r.TTL == o.TTL
+	sameOutgoingRules := r.Filter == o.Filter && slices.Equal(r.Exempt, o.Exempt)
+	sameIncomingRules := maps.Equal(r.From, o.From) && maps.EqualFunc(r.Closed, o.Closed, slices.Equal)
+	return sameDevice && sameHeader && sameOutgoingRules && sameIncomingRules
 }
 
 // underlay holds the entries that all networks share.
@@ -136,54 +139,94 @@ func (t *Tables) SyncPeers() {
 	if t.closed || !t.peersChanged.Swap(false) {
 		return
 	}
-	locals, peers, sources := map[outerAddr]uint32{}, map[uint32]peer{}, map[outerAddr]source{}
-	for _, a := range t.addressed {
-		if key, ok := outerAddrOf(a); ok {
-			locals[key] = 0
-		}
-	}
-	exempt, inUse := map[memberKey]uint32{}, map[netip.Addr]bool{}
-	for _, r := range t.routes {
-		if r != nil {
-			inUse[r.Local] = true
-		}
-	}
-	var err error
+	want := newPeerEntries(t.addressed, t.routes)
+	var countersErr error
 	for i, r := range t.routes {
 		id := fdb.VTEPID(i)
-		if failed := t.addPeerCounts(peerOf(id)); failed != nil { // a peer without a route has frames on the slow path
-			err = failed
+		if err := t.addPeerCounts(peerOf(id)); err != nil { // a peer without a route has frames on the slow path
+			countersErr = err
 			continue
 		}
-		v := t.cfg.Tables.VTEP(id)
-		if r == nil || v.MaxFrame <= header.EthernetLen {
-			continue
-		}
-		key, maxIP := peerOf(id), uint32(v.MaxFrame-header.EthernetLen)
-		peers[key] = r.entry(t.cfg.Port, maxIP)
-		for _, vni := range r.Exempt {
-			exempt[memberKey{uint32(vni), key}] = 0
-		}
-		for _, a := range slices.Concat(v.Accept, []netip.Addr{v.Name, v.Addr}) {
-			outer, ok := outerAddrOf(a)
-			filter, judged := r.filterFrom(a)
-			if owner, known := t.cfg.Tables.Lookup(a); !ok || !judged || !known || owner != id {
-				continue
-			}
-			// The programs do not look up pairs of addresses. So either the source or the closed addresses take the sockets.
-			closed := r.Closed[a.WithZone("")]
-			if slices.ContainsFunc(closed, func(l netip.Addr) bool { return inUse[l] }) {
-				continue
-			}
-			for _, l := range closed {
-				own, _ := outerAddrOf(l)
-				delete(locals, own)
-			}
-			sources[outer] = source{key, maxIP, filter, flagIf(r.RawIP, uint32(r.Device))}
+		if r != nil {
+			want.add(&t.cfg, id, r)
 		}
 	}
-	t.cfg.Health.Set(incomplete, "fast path of the peers",
-		cmp.Or(t.exempt.replace(exempt), t.locals.replace(locals), t.peers.replace(peers), t.sources.replace(sources), err))
+	err := cmp.Or(
+		t.exempt.replace(want.exempt),
+		t.locals.replace(want.locals),
+		t.peers.replace(want.peers),
+		t.sources.replace(want.sources),
+		countersErr,
+	)
+	t.cfg.Health.Set(incomplete, "fast path of the peers", err)
+}
+
+// peerEntries is the desired content of the maps that describe the underlay.
+type peerEntries struct {
+	locals  map[outerAddr]uint32 // addresses of this host at which the programs decapsulate
+	peers   map[uint32]peer
+	sources map[outerAddr]source
+	exempt  map[memberKey]uint32
+	inUse   map[netip.Addr]bool // addresses of this host that are the source of some route
+}
+
+func newPeerEntries(locals []netip.Addr, routes []*Route) *peerEntries {
+	e := &peerEntries{
+		locals:  map[outerAddr]uint32{},
+		peers:   map[uint32]peer{},
+		sources: map[outerAddr]source{},
+		exempt:  map[memberKey]uint32{},
+		inUse:   map[netip.Addr]bool{},
+	}
+	for _, a := range locals {
+		if key, ok := outerAddrOf(a); ok {
+			e.locals[key] = 0
+		}
+	}
+	for _, r := range routes {
+		if r != nil {
+			e.inUse[r.Local] = true
+		}
+	}
+	return e
+}
+
+// add adds the entries of one peer, unless its path carries no packet.
+func (e *peerEntries) add(cfg *Config, id fdb.VTEPID, r *Route) {
+	v := cfg.Tables.VTEP(id)
+	if v.MaxFrame <= header.EthernetLen {
+		return
+	}
+	key, maxIP := peerOf(id), uint32(v.MaxFrame-header.EthernetLen)
+	e.peers[key] = r.entry(cfg.Port, maxIP)
+	for _, vni := range r.Exempt {
+		e.exempt[memberKey{uint32(vni), key}] = 0
+	}
+	for _, a := range slices.Concat(v.Accept, []netip.Addr{v.Name, v.Addr}) {
+		if owner, known := cfg.Tables.Lookup(a); known && owner == id {
+			e.addSource(a, r, key, maxIP)
+		}
+	}
+}
+
+// addSource lets the programs decapsulate from one address of a peer, if the firewall's verdict on that address is known.
+func (e *peerEntries) addSource(a netip.Addr, r *Route, peer, maxIP uint32) {
+	outer, ok := outerAddrOf(a)
+	filter, judged := r.filterFrom(a)
+	if !ok || !judged {
+		return
+	}
+	// The firewall may close some addresses of this host to the source, but the programs do not look up pairs of addresses.
+	// So either the source takes the sockets, or those addresses do. An address that is in use keeps the fast path.
+	closed := r.Closed[a.WithZone("")]
+	if slices.ContainsFunc(closed, func(l netip.Addr) bool { return e.inUse[l] }) {
+		return
+	}
+	for _, l := range closed {
+		own, _ := outerAddrOf(l)
+		delete(e.locals, own)
+	}
+	e.sources[outer] = source{peer, maxIP, filter, flagIf(r.RawIP, uint32(r.Device))}
 }
 
 // Serves reports whether the maps let the programs send to a peer, and receive between the addresses of its route.

@@ -94,7 +94,13 @@ func New(t testing.TB) *Runner {
 			p.Add(asm.JEq.Imm(asm.R1, int32(bpf.Swap16(header.EtherTypeIPv4)), four), asm.Mov.Imm(asm.R4, fixedGSO|encapIPv6))
 		})
 		for _, by := range []int32{header.IPv6Len, -header.IPv6Len} {
-			p.Add(asm.Mov.Reg(asm.R1, bpf.Ctx), asm.Mov.Imm(asm.R2, by), asm.Mov.Imm(asm.R3, roomMAC), asm.FnSkbAdjustRoom.Call(), asm.Mov.Imm(asm.R4, fixedGSO))
+			p.Add(
+				asm.Mov.Reg(asm.R1, bpf.Ctx),
+				asm.Mov.Imm(asm.R2, by),
+				asm.Mov.Imm(asm.R3, roomMAC),
+				asm.FnSkbAdjustRoom.Call(),
+				asm.Mov.Imm(asm.R4, fixedGSO),
+			)
 		}
 	})
 	p.Block(func(end string) {
