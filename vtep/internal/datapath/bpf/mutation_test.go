@@ -35,6 +35,7 @@ var unobservable = []string{
 	`(readEthernet|uplinkProgram): p\.Read\(0,.*, never$`,
 	// These calls change bytes that have been read before, and fail only if the kernel is out of memory.
 	`: p\.Write(At)?\(.*"lost"\).*, never$`,
+	`shortcut: p\.Write\(dstAt, .*, never$`,
 	`decapsulate: p\.adjustRoom\(.*"lost"\).*, never$`,
 	`^splitBatch > pushEthernet: .*, never$`,
 	`checkMSS: asm.JNE.Imm\(asm.R0, 0, fail\).*, never$`,
@@ -44,6 +45,7 @@ var unobservable = []string{
 	`findGate: .*, never$`,
 	// The jump only saves writing the same value again.
 	`noteSeen: .*, never$`,
+	`unlessReceiver\(sharedGateway, unchanged\), never$`,
 	// A remote station has no port, and neither a multicast nor the zero address is a station.
 	`^checkPort > checkSender: asm.JNE.Imm\(asm.R1, local,.*, never$`,
 	`^(checkAsker|checkLocalSender) > checkUnicast: asm.JSet.*, never$`,

@@ -98,8 +98,8 @@ func (p *program) shortcut(o Outlet, atTAP bool, inService func(), bridge string
 	p.checkFiltered(bridge)
 
 	if routes {
-		p.Block(func(end string) {
-			p.unlessReceiver(sharedGateway, end)
+		p.Block(func(unchanged string) {
+			p.unlessReceiver(sharedGateway, unchanged)
 			p.Write(dstAt, 6, bridge)
 		})
 	}

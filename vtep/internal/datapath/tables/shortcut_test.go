@@ -132,13 +132,14 @@ func TestConfiguredGatewayChecks(t *testing.T) {
 	egress := tcp4(to("198.51.100.7"))
 	selected := filteredBy(sender, policyDevice)
 	cached := func(*scene) { s.accept(FlowName, patch(egress, 0, host[:]...), enforce.MarkToServer) }
-	for _, c := range []struct {
+	type gatewayRow struct {
 		name    string
 		program *ebpf.Program
 		frame   []byte
 		to      addr.MAC // zero = the bridge gets the frame unchanged
 		given   given
-	}{
+	}
+	rows := []gatewayRow{
 		{"IPv4", atPort, egress, host, nil},
 		{"IPv6", atPort, udp6(to("2001:db8::7")), host, nil},
 		{"IPv6 with the bytes of the IPv4 gateway", atPort, udp6(opts{DstMAC: anycast, Src: ip("fd42::a2a:fe:0:1")}), host,
@@ -152,7 +153,14 @@ func TestConfiguredGatewayChecks(t *testing.T) {
 		{"no gateway interface", atPort, egress, addr.MAC{}, func(s *scene) { s.mirror.SetPort("host", nil) }},
 		{"a policy", atPort, egress, addr.MAC{}, selected},
 		{"a policy and a pair", atPort, egress, host, both(selected, cached)},
-	} {
+	}
+	for at := range 16 {
+		similar := outlet.BridgeIPs[1].As16()
+		similar[at] ^= 1
+		dst := netip.AddrFrom16(similar).String()
+		rows = append(rows, gatewayRow{"for " + dst, atPort, tcp6(to(dst)), host, nil})
+	}
+	for _, c := range rows {
 		s.populate(false, shapes["isolated"])
 		s.alive(true)
 		both(stationAt(fdb.Local, anycast), portOf(anycast, 0), stationAt(fdb.Local, host))(s.scene)
@@ -216,13 +224,13 @@ func TestShortcutDeliveryChecks(t *testing.T) {
 	}{
 		{"this kernel", nil, !countsPeerRedirects()},
 		{"a capture", watched, true},
+		{"the capture of a daemon that has ended", both(watched, func(s *scene) { s.alive(false) }), !countsPeerRedirects()},
 		{"an old kernel", func(s *scene) { s.tables.peerRedirects = false }, true},
 	} {
 		s.populate(false, shapes["isolated"])
 		both(c.given, stationAt(fdb.Local, receiver), portOf(receiver, port.Index))(s.scene)
 		s.tables.Sync()
 		before := received()
-		s.alive(true)
 		_, err := unix.Write(out, frame)
 		linktest.Must(t, err)
 		linktest.Await(t, "a packet for the container with "+c.name, func() bool {
