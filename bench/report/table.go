@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"github.com/overlayd/overlayd/internal/columns"
 )
 
 // lineWidth is the column at which text wraps.
@@ -76,32 +78,17 @@ type row []string
 
 // table aligns the first column to the left and the others to the right.
 func (p *printer) table(rows []row) {
-	var widths []int
+	layout := columns.Layout{Indent: "  "}
 	for _, cells := range rows {
-		for i, c := range cells {
-			if len(cells) == 1 {
-				break
-			}
-			if i == len(widths) {
-				widths = append(widths, 0)
-			}
-			widths[i] = max(widths[i], utf8.RuneCountInString(c))
+		if len(cells) > 1 {
+			layout.Widen(cells)
 		}
 	}
+	for i := range layout.Columns {
+		layout.Columns[i].Right = i > 0
+	}
 	for _, cells := range rows {
-		var line strings.Builder
-		for i, c := range cells {
-			pad := ""
-			if len(cells) > 1 {
-				pad = strings.Repeat(" ", widths[i]-utf8.RuneCountInString(c))
-			}
-			if i == 0 {
-				line.WriteString("  " + c + pad)
-			} else {
-				line.WriteString("  " + pad + c)
-			}
-		}
-		p.printf("%s\n", strings.TrimRight(line.String(), " "))
+		p.printf("%s\n", layout.Line(cells))
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/api/apitest"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/columns"
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
@@ -91,7 +92,7 @@ func TestColorsSurviveEscaping(t *testing.T) {
 		t.Fatal(err)
 	}
 	rest := strings.NewReplacer(red+"Down"+plain, "painted", red+"Loss"+plain, "painted").Replace(out.String())
-	if raw(rest) || strings.Count(rest, "painted") != 2 || strings.Index(rest, "STATUS") != len(oddEscaped+columnGap) {
+	if raw(rest) || strings.Count(rest, "painted") != 2 || strings.Index(rest, "STATUS") != len(oddEscaped+columns.Gap) {
 		t.Errorf("%q", &out)
 	}
 	program, _ := terminal(t)

@@ -186,9 +186,9 @@ func (a *app) printGaps(res *overlaydv1.ListEventsResponse) {
 // eventTable prints events in batches.
 type eventTable struct {
 	*table
-	a       *app
-	cluster bool
-	layout  string // of times
+	a          *app
+	cluster    bool
+	timeLayout string
 }
 
 // newEventTable returns a table for events like these. A terminal shows no date if all are of today.
@@ -201,7 +201,7 @@ func (a *app) newEventTable(cluster bool, events []*overlaydv1.Event) *eventTabl
 	today := a.now().Format(time.DateOnly)
 	onAnotherDay := func(e *overlaydv1.Event) bool { return a.local(e.StartTime).Format(time.DateOnly) != today }
 	if t.most > 0 && !slices.ContainsFunc(events, onAnotherDay) {
-		t.layout = time.TimeOnly
+		t.timeLayout = time.TimeOnly
 	}
 	return t
 }
@@ -220,7 +220,7 @@ func (t *eventTable) print(events []*overlaydv1.Event) error {
 		if e.Ongoing {
 			text += " (ongoing)"
 		}
-		cells := []string{t.a.local(e.StartTime).Format(t.layout), lasted, e.Kind, e.Severity, text}
+		cells := []string{t.a.local(e.StartTime).Format(t.timeLayout), lasted, e.Kind, e.Severity, text}
 		if t.cluster {
 			nodes := strings.Join(e.Nodes, ",")
 			if len(e.Nodes) > 3 && t.a.output != formatWide {
@@ -330,8 +330,9 @@ func (f *eventFollower) advance(res *overlaydv1.ListEventsResponse, asked time.T
 
 // leaveRoom widens the columns for rows that come later.
 func (t *eventTable) leaveRoom() {
+	widths := map[string]int{"TIME": len(t.timeLayout), "NODE": len("h1,h2,h3"), "KIND": len(history.KindConntrack)}
 	for i, c := range t.columns {
-		t.widths[i] = map[string]int{"TIME": len(t.layout), "NODE": len("h1,h2,h3"), "KIND": len(history.KindConntrack)}[c.title]
+		t.layout.Columns[i].Width = widths[c.title]
 	}
 }
 

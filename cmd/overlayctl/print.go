@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode/utf8"
 
+	"github.com/overlayd/overlayd/internal/columns"
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
@@ -19,9 +19,6 @@ type column struct {
 	spare int  // narrow terminals hide the lowest number first; 0 = never hidden
 }
 
-// columnGap is between columns.
-const columnGap = "  "
-
 // table prints rows in aligned columns. Rows are buffered until flush, which computes the widths. A later flush can
 // widen columns but never narrows them.
 type table struct {
@@ -29,31 +26,31 @@ type table struct {
 	columns []column
 	rows    [][]string
 	notes   map[int][]string // lines below a row, by its index
-	widths  []int
-	hidden  []bool // columns for which the terminal has no room
+	layout  columns.Layout
 	most    int    // maximum line width; 0 = unlimited
 	none    string // shown on a terminal instead of an empty table
 	begun   bool   // rows have been printed, so the set of columns is fixed
-	colors  bool
 }
 
 // newTable begins a table on the standard output.
-func (a *app) newTable(columns ...column) *table {
-	t := newTable(a.stdout, columns...)
-	t.colors = a.colors
+func (a *app) newTable(specs ...column) *table {
+	t := newTable(a.stdout, specs...)
+	if a.colors {
+		t.layout.Paint = paint
+	}
 	if a.output != formatWide {
 		t.most = a.width
 	}
 	return t
 }
 
-func newTable(w io.Writer, columns ...column) *table {
-	t := &table{w: w, columns: columns, notes: make(map[int][]string)}
+func newTable(w io.Writer, specs ...column) *table {
+	t := &table{w: w, columns: specs, notes: make(map[int][]string)}
 	var titles []string
-	for _, c := range columns {
+	for _, c := range specs {
 		titles = append(titles, c.title)
+		t.layout.Columns = append(t.layout.Columns, columns.Column{Right: c.right})
 	}
-	t.widths, t.hidden = make([]int, len(columns)), make([]bool, len(columns))
 	t.add(titles...)
 	return t
 }
@@ -86,11 +83,7 @@ func (t *table) note(line string) {
 
 // flush prints the buffered rows.
 func (t *table) flush() error {
-	for _, row := range t.rows {
-		for i, c := range row {
-			t.widths[i] = max(t.widths[i], utf8.RuneCountInString(c))
-		}
-	}
+	t.layout.Widen(t.rows...)
 	if t.most > 0 && !t.begun {
 		if t.none != "" && len(t.rows) == 1 {
 			t.rows, t.begun = nil, true
@@ -102,7 +95,7 @@ func (t *table) flush() error {
 	t.begun = true
 	var out strings.Builder
 	for n, row := range t.rows {
-		out.WriteString(t.formatRow(row) + "\n")
+		out.WriteString(t.layout.Line(row) + "\n")
 		for _, note := range t.notes[n] {
 			fold(&out, noteIndent, noteIndent+"  ", note, t.most)
 		}
@@ -110,29 +103,6 @@ func (t *table) flush() error {
 	t.rows, t.notes = nil, make(map[int][]string)
 	_, err := io.WriteString(printable.Raw(t.w), out.String()) // add and fold have escaped the text
 	return err
-}
-
-// formatRow aligns the visible cells of a row.
-func (t *table) formatRow(row []string) string {
-	var line strings.Builder
-	for i, c := range row {
-		if t.hidden[i] {
-			continue
-		}
-		pad := strings.Repeat(" ", t.widths[i]-utf8.RuneCountInString(c))
-		if t.colors {
-			c = paint(c)
-		}
-		if line.Len() > 0 {
-			line.WriteString(columnGap)
-		}
-		if t.columns[i].right {
-			line.WriteString(pad + c)
-		} else {
-			line.WriteString(c + pad)
-		}
-	}
-	return strings.TrimRight(line.String(), " ")
 }
 
 // count formats n with thousands separators.

@@ -64,10 +64,10 @@ func (t *table) fit(most int) {
 	blank := func(i int) bool { // the first row has the titles
 		return !slices.ContainsFunc(t.rows[1:], func(row []string) bool { return row[i] != "-" })
 	}
-	for t.length() > most {
+	for t.layout.Width() > most {
 		worst := -1
 		for i, c := range t.columns {
-			if c.spare == 0 || t.hidden[i] {
+			if c.spare == 0 || t.layout.Columns[i].Hidden {
 				continue
 			}
 			if worst < 0 {
@@ -83,17 +83,6 @@ func (t *table) fit(most int) {
 		if worst < 0 {
 			return
 		}
-		t.hidden[worst] = true
+		t.layout.Columns[worst].Hidden = true
 	}
-}
-
-// length returns the width of a row in characters.
-func (t *table) length() int {
-	sum := -len(columnGap)
-	for i, w := range t.widths {
-		if !t.hidden[i] {
-			sum += len(columnGap) + w
-		}
-	}
-	return sum
 }

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/columns"
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
@@ -99,30 +100,13 @@ func (r *Rows) Add(cells ...string) { *r = append(*r, cells) }
 
 // Table writes aligned columns.
 func (p *Page) Table(r Rows) {
-	widths := make([]int, len(r[0]))
-	right := make([]bool, len(r[0]))
+	layout := columns.Layout{Indent: "  ", Columns: make([]columns.Column, len(r[0]))}
 	for i, title := range r[0] {
-		if rest, ok := strings.CutPrefix(title, " "); ok {
-			right[i], r[0][i] = true, rest
-		}
+		r[0][i], layout.Columns[i].Right = strings.CutPrefix(title, " ")
 	}
-	for _, row := range r {
-		for i, c := range row {
-			widths[i] = max(widths[i], utf8.RuneCountInString(c))
-		}
-	}
+	layout.Widen(r...)
 	for n, row := range r {
-		var line strings.Builder
-		for i, c := range row {
-			pad := strings.Repeat(" ", widths[i]-utf8.RuneCountInString(c))
-			switch {
-			case right[i]:
-				line.WriteString("  " + pad + c)
-			default:
-				line.WriteString("  " + c + pad)
-			}
-		}
-		text := strings.TrimRight(line.String(), " ")
+		text := layout.Line(row)
 		if n == 0 {
 			p.Printf("%s\n", p.Style(Faint, text))
 		} else {

@@ -3,10 +3,11 @@ package timeline
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
+	"github.com/overlayd/overlayd/internal/columns"
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
@@ -58,23 +59,33 @@ func (p *printer) changes(changes []change) string {
 
 // table formats what each node believes now, below an empty line.
 func table(views []view) string {
+	rows := [][]string{{"NODE", "ROLE", "TERM", "LEADER", "LOG", "COMMIT", "APPLIED", "GOSSIP"}}
+	for _, v := range views {
+		rows = append(rows, tableRow(v))
+	}
+	var layout columns.Layout
+	layout.Widen(rows...)
+
 	var out strings.Builder
 	out.WriteByte('\n')
-	w := tabwriter.NewWriter(&out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "NODE\tROLE\tTERM\tLEADER\tLOG\tCOMMIT\tAPPLIED\tGOSSIP")
-	for _, v := range views {
-		role, raft, gossip := string(v.status), "-\t-\t-\t-\t-", "-"
-		if v.status == running {
-			role, gossip = cmp.Or(v.GetRaft().GetRole(), "worker"), beliefs(v)
-		}
-		if r := v.GetRaft(); r != nil && r.Role != roleStopped {
-			leader := printable.Line(cmp.Or(r.Leader, "none"))
-			raft = fmt.Sprintf("%d\t%s\t%d\t%d\t%d", r.Term, leader, r.LastIndex, r.CommitIndex, r.AppliedIndex)
-		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", v.host, printable.Line(role), raft, printable.Line(gossip))
+	for _, row := range rows {
+		out.WriteString(layout.Line(row) + "\n")
 	}
-	_ = w.Flush() // a strings.Builder does not fail
 	return out.String()
+}
+
+// tableRow returns the cells for one node.
+func tableRow(v view) []string {
+	role, gossip := string(v.status), "-"
+	if v.status == running {
+		role, gossip = cmp.Or(v.GetRaft().GetRole(), "worker"), beliefs(v)
+	}
+	raft := []string{"-", "-", "-", "-", "-"}
+	if r := v.GetRaft(); r != nil && r.Role != roleStopped {
+		leader := printable.Line(cmp.Or(r.Leader, "none"))
+		raft = []string{fmt.Sprint(r.Term), leader, fmt.Sprint(r.LastIndex), fmt.Sprint(r.CommitIndex), fmt.Sprint(r.AppliedIndex)}
+	}
+	return slices.Concat([]string{v.host, printable.Line(role)}, raft, []string{printable.Line(gossip)})
 }
 
 // beliefs lists the nodes that a node's gossip does not hold alive, such as "dead: h1 h2; suspect: h3".
