@@ -241,6 +241,12 @@ func (n *Node) forget() error {
 	return nil
 }
 
+// Update is a change of the public state. Its messages are shared and must not be modified.
+type Update = replica.Update
+
+// Watcher receives state changes. Use it from one goroutine.
+type Watcher = replica.Watcher
+
 // Watch returns a Watcher for the networks, nodes and endpoints in the replica. It remains valid when the node leaves a
 // cluster and joins another.
 func (n *Node) Watch() *Watcher { return n.replica.Watch() }

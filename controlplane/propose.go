@@ -18,6 +18,9 @@ import (
 // leaderTimeout is how long an operator's request waits for a leader.
 const leaderTimeout = 15 * time.Second
 
+// Refusal is the error for a command that the managers rejected. The state is unchanged.
+type Refusal = peer.Refusal
+
 // Propose applies a command and waits until this node's replica shows the result. It finds the leader, and waits for
 // one if there is none, up to a limit. After that limit the command may still be applied. The error is a Refusal if the
 // managers refused the command.

@@ -27,7 +27,8 @@
 //   - containers: packages internal/sandbox (bridge, veths, guard rules) and internal/egress (masquerade, DNAT for
 //     published ports); resolver.go (DNS); routing.go (routed networks)
 //   - remote hosts: peers.go and package internal/peers (addresses, routes, probes, path MTUs), keys.go (encryption)
-//   - for operators: snapshot.go, status.go; package internal/trace follows and captures packets
+//   - for operators: snapshot.go, status.go, peerstatus.go; explain.go and capture.go follow and capture packets with
+//     package internal/trace
 //
 // Run starts these goroutines and waits for them before it returns:
 //

@@ -44,6 +44,9 @@ func (v *VTEP) openPeers() (err error) {
 	return err
 }
 
+// Node is a remote host with all the underlay addresses at which it may be reached.
+type Node = peers.Node
+
 // SetNode replaces the candidate addresses of a remote host. A peer without a node is reached at its identifying
 // address. Path probes choose among the candidates. Without probes, the VTEP uses the identifying address, or else the
 // first candidate of a family that this host has. The error is a *ConfigError. On error nothing changes.

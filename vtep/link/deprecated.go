@@ -25,9 +25,6 @@ func (s *Sandbox) Endpoints() ([]string, error) {
 	return slices.Sorted(maps.Keys(tags)), err
 }
 
-// StartForwarding is BorrowForwarding for a host that is meant to be a router.
-func StartForwarding(six bool) (changed bool, err error) { return startForwarding(six, false) }
-
 // WatchRules calls changed soon after a rule of nftables changes in the network namespace of the calling thread.
 func WatchRules(log *slog.Logger, changed func()) (*Watching, error) {
 	filter, err := subscribe(unix.NETLINK_NETFILTER, 1<<(unix.NFNLGRP_NFTABLES-1))

@@ -42,6 +42,9 @@ func sysctl(name string) string {
 // forwards, so devices that use them get accept_ra=2.
 func BorrowForwarding(six bool) (changed bool, err error) { return startForwarding(six, true) }
 
+// StartForwarding is BorrowForwarding for a host that is meant to be a router.
+func StartForwarding(six bool) (changed bool, err error) { return startForwarding(six, false) }
+
 // ForwardingBorrowed reports whether only BorrowForwarding has turned forwarding on.
 func ForwardingBorrowed(six bool) bool {
 	forwardingMu.Lock()

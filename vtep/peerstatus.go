@@ -2,11 +2,7 @@ package vtep
 
 import "github.com/overlayd/overlayd/vtep/internal/peers"
 
-// This file holds the released names whose code is in packages under internal.
-
 type (
-	// Node is a remote host with all the underlay addresses at which it may be reached.
-	Node = peers.Node
 	// PeerStatus is one remote VTEP.
 	PeerStatus = peers.Status
 	// PathStatus is how one remote VTEP is reached.

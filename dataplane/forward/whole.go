@@ -8,7 +8,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// overlayd never sets Egress.Whole. This file serves programs that send through package vtep/inject.
+// This file serves programs that send through package vtep/inject. overlayd never sets Egress.Whole, so sendWhole declines all its frames.
 
 // sendWhole appends the superframe f unsegmented, with the given GSO size, if e.Whole allows that for s.VTEP. It fills
 // in s and leaves f's checksum partial.

@@ -1,13 +1,10 @@
 package vtep
 
 import (
-	"context"
 	"net/netip"
 
 	"github.com/overlayd/overlayd/vtep/internal/trace"
 )
-
-// This file holds the released names whose code is in package internal/trace.
 
 type (
 	// Packet describes an IP packet by the fields that decisions depend on.
@@ -24,16 +21,7 @@ type (
 	Spotter = trace.Tracer
 	// Shot is a test packet that a container is about to send.
 	Shot = trace.TestPacket
-	// CaptureConfig selects the packets to capture.
-	CaptureConfig = trace.CaptureConfig
-	// Captured is a packet that a station of this host has sent or received, or that was dropped here.
-	Captured = trace.Captured
-	// Captures is one batch of captured packets.
-	Captures = trace.Captures
 )
-
-// ErrCaptures means that the limit of concurrent captures is reached.
-var ErrCaptures = trace.ErrCaptures
 
 // ParsePacket reads an IP packet that holds a ping, or TCP or UDP.
 func ParsePacket(b []byte) (Packet, error) { return trace.ParsePacket(b) }
@@ -69,10 +57,4 @@ func (v *VTEP) Spot(network, id string, p Packet) (*Spotter, error) {
 // connection. Aim fails like Depart, or with a socket error from the container.
 func (v *VTEP) Aim(network, id string, p Packet) (*Shot, error) {
 	return v.trace.Prepare(network, id, p)
-}
-
-// Capture passes packets to each until ctx ends or each returns an error. Networks and containers may change meanwhile.
-// The error is the one from each, or wraps ErrCaptures if too many captures are running.
-func (v *VTEP) Capture(ctx context.Context, cfg CaptureConfig, each func(Captures) error) error {
-	return v.trace.Capture(ctx, cfg, each)
 }
