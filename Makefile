@@ -52,7 +52,7 @@ MODULE := github.com/overlayd/overlayd
 # Packages that need neither root nor Linux.
 PURE   := ./dataplane/... ./controlplane/... ./internal/...
 # Programs that check this repository. The leading dot keeps them out of ./... (see .ci/layout/doc.go).
-CHECKS := ./.ci/api ./.ci/image ./.ci/layout ./.ci/runner
+CHECKS := ./.ci/api ./.ci/deprecated ./.ci/image ./.ci/layout ./.ci/runner
 # Those with the longest tests come first, so that they start first.
 PKG    ?= ./bench/... ./vtep/... ./controlplane/... ./cmd/... ./internal/... ./dataplane/... $(CHECKS)
 # The packages that the race detector covers: all that the shipped programs are made of, except the benchmarks.
@@ -209,11 +209,11 @@ bench-kubernetes: ## compare pods with containers under Flannel's devices, count
 	@$(need-root)
 	$(GO) test $(TAGS) -run '^$$' -bench '^BenchmarkKubernetes(Policy)?$$' -benchtime 1x -timeout 30m ./bench/internal/kubernetes
 
-.PHONY: lint lint-go lint-rest lint-format lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-page lint-vteps lint-lessons lint-workflows
+.PHONY: lint lint-go lint-rest lint-format lint-vet lint-staticcheck lint-layout lint-deprecated lint-api lint-generated lint-page lint-vteps lint-lessons lint-workflows
 lint: lint-go lint-rest ## run gofmt, vet and staticcheck; check the layout, exported names, generated code, JavaScript, lessons and workflows
 
 # These need only Go, and the rest needs make deps.
-lint-go: lint-format lint-vet lint-staticcheck lint-layout
+lint-go: lint-format lint-vet lint-staticcheck lint-layout lint-deprecated
 lint-rest: lint-api lint-generated lint-page lint-vteps lint-lessons lint-workflows
 
 lint-format:
@@ -221,9 +221,9 @@ lint-format:
 	if [ -n "$$bad" ]; then printf '%s: not formatted; run gofmt -w on it\n' $$bad >&2; exit 1; fi
 
 # With the settings of the tests, the linters find the compiled packages in the build cache.
-lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-vteps: export CGO_ENABLED := 0
-lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-vteps: export GOFLAGS += -trimpath
-lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-vteps: export GOGC := 400
+lint-vet lint-staticcheck lint-layout lint-deprecated lint-api lint-generated lint-vteps: export CGO_ENABLED := 0
+lint-vet lint-staticcheck lint-layout lint-deprecated lint-api lint-generated lint-vteps: export GOFLAGS += -trimpath
+lint-vet lint-staticcheck lint-layout lint-deprecated lint-api lint-generated lint-vteps: export GOGC := 400
 
 lint-vet:
 	$(GO) vet $(TAGS) ./... $(CHECKS)
@@ -235,6 +235,9 @@ lint-staticcheck:
 
 lint-layout:
 	$(GO) run ./.ci/layout
+
+lint-deprecated:
+	$(GO) run ./.ci/deprecated
 
 # Needs the git history.
 lint-api:
