@@ -209,7 +209,8 @@ bench-kubernetes: ## compare pods with containers under Flannel's devices, count
 	@$(need-root)
 	$(GO) test $(TAGS) -run '^$$' -bench '^BenchmarkKubernetes(Policy)?$$' -benchtime 1x -timeout 30m ./bench/internal/kubernetes
 
-.PHONY: lint lint-go lint-rest lint-format lint-vet lint-staticcheck lint-layout lint-deprecated lint-api lint-generated lint-page lint-vteps lint-lessons lint-workflows
+.PHONY: lint lint-go lint-rest lint-format lint-vet lint-staticcheck lint-layout lint-deprecated
+.PHONY: lint-api lint-generated lint-page lint-vteps lint-lessons lint-workflows
 lint: lint-go lint-rest ## run gofmt, vet and staticcheck; check the layout, exported names, generated code, JavaScript, lessons and workflows
 
 # These need only Go, and the rest needs make deps.
