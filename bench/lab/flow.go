@@ -29,19 +29,19 @@ const (
 // flow is a bidirectional TCP transfer between two endpoints. It verifies the received data and records the longest
 // stall.
 type flow struct {
-	conns [2]*net.TCPConn
-	ways  [2]way // ways[0] is what conns[0] sends
-	rest  time.Duration
-	pumps sync.WaitGroup
-	stop  chan struct{}
-	halt  func() bool // stops closing the connections on context cancellation
+	conns      [2]*net.TCPConn
+	directions [2]direction // directions[0] is what conns[0] sends
+	rest       time.Duration
+	pumps      sync.WaitGroup
+	stop       chan struct{}
+	halt       func() bool // stops closing the connections on context cancellation
 
 	mu  sync.Mutex
 	err error // first error
 }
 
-// way is one direction of a flow.
-type way struct {
+// direction records what one end of a flow receives.
+type direction struct {
 	mu      sync.Mutex
 	bytes   int64     // received
 	since   time.Time // the last arrival, or the last mark if that was later
@@ -69,7 +69,7 @@ func startFlow(ctx context.Context, from, to testbed.Station, at netip.Addr, lim
 			}
 		})
 		f.pumps.Go(func() {
-			if err := f.ways[i].receive(f.conns[1-i], byte(i)); err != nil {
+			if err := f.directions[i].receive(f.conns[1-i], byte(i)); err != nil {
 				f.fail(fmt.Errorf("receive: %w", err))
 				f.close()
 			}
@@ -163,7 +163,7 @@ func (f *flow) send(conn *net.TCPConn, limit int64, seed byte) error {
 	return conn.CloseWrite()
 }
 
-func (w *way) receive(conn net.Conn, seed byte) error {
+func (d *direction) receive(conn net.Conn, seed byte) error {
 	want, got := pattern(seed), make([]byte, flowChunk)
 	stamp(want, 0)
 	for at := 0; ; {
@@ -172,18 +172,18 @@ func (w *way) receive(conn net.Conn, seed byte) error {
 		}
 		n, err := conn.Read(got[:flowChunk-at])
 		if !bytes.Equal(got[:n], want[at:at+n]) {
-			return fmt.Errorf("the received data is corrupt after %d bytes", w.arrived(0))
+			return fmt.Errorf("the received data is corrupt after %d bytes", d.arrived(0))
 		}
-		total := w.arrived(n)
+		total := d.arrived(n)
 		at += n
 		if at == flowChunk {
 			at = 0
 			stamp(want, total)
 		}
 		if errors.Is(err, io.EOF) {
-			w.mu.Lock()
-			w.done = time.Now()
-			w.mu.Unlock()
+			d.mu.Lock()
+			d.done = time.Now()
+			d.mu.Unlock()
 			return nil
 		}
 		if err != nil {
@@ -193,46 +193,46 @@ func (w *way) receive(conn net.Conn, seed byte) error {
 }
 
 // arrived records n received bytes and returns the total.
-func (w *way) arrived(n int) int64 {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (d *direction) arrived(n int) int64 {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	if n > 0 {
 		now := time.Now()
-		w.longest = max(w.longest, now.Sub(w.since))
-		w.bytes, w.since = w.bytes+int64(n), now
+		d.longest = max(d.longest, now.Sub(d.since))
+		d.bytes, d.since = d.bytes+int64(n), now
 	}
-	return w.bytes
+	return d.bytes
 }
 
 // mark restarts the stall measurement.
 func (f *flow) mark() {
-	for i := range f.ways {
-		w := &f.ways[i]
-		w.mu.Lock()
-		w.since, w.longest = time.Now(), 0
-		w.mu.Unlock()
+	for i := range f.directions {
+		d := &f.directions[i]
+		d.mu.Lock()
+		d.since, d.longest = time.Now(), 0
+		d.mu.Unlock()
 	}
 }
 
 // pause returns the longest stall in either direction since the last mark, including an ongoing one.
 func (f *flow) pause() time.Duration {
 	var longest time.Duration
-	for i := range f.ways {
-		w := &f.ways[i]
-		w.mu.Lock()
-		longest = max(longest, w.longest)
-		if w.done.IsZero() {
-			longest = max(longest, time.Since(w.since))
+	for i := range f.directions {
+		d := &f.directions[i]
+		d.mu.Lock()
+		longest = max(longest, d.longest)
+		if d.done.IsZero() {
+			longest = max(longest, time.Since(d.since))
 		}
-		w.mu.Unlock()
+		d.mu.Unlock()
 	}
 	return longest
 }
 
 // arrived is how many bytes each direction has carried.
 func (f *flow) arrived() (bytes [2]int64) {
-	for i := range f.ways {
-		bytes[i] = f.ways[i].arrived(0)
+	for i := range f.directions {
+		bytes[i] = f.directions[i].arrived(0)
 	}
 	return bytes
 }

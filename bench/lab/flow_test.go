@@ -61,7 +61,7 @@ func TestFlow(t *testing.T) {
 	}
 
 	// Other bytes than the pattern has.
-	var w way
+	var w direction
 	ours, theirs := net.Pipe()
 	go func() {
 		defer theirs.Close()
