@@ -8,7 +8,7 @@ import (
 
 type (
 	// Packet describes an IP packet by the fields that decisions depend on.
-	Packet = trace.Packet
+	Packet = trace.FiveTuple
 	// Container is the current state of the container's end of an attachment.
 	Container = trace.Container
 	// Departure is the predicted path of a packet from a container to the underlay.

@@ -61,7 +61,7 @@ type Departure struct {
 }
 
 // Depart predicts the path of a packet sent by an endpoint's container.
-func (h *Host) Depart(network, id string, p Packet) (*Departure, error) {
+func (h *Host) Depart(network, id string, p FiveTuple) (*Departure, error) {
 	n, ns, c, err := h.container(network, id)
 	if err != nil {
 		return nil, err
@@ -86,7 +86,7 @@ func (h *Host) Depart(network, id string, p Packet) (*Departure, error) {
 }
 
 // routeInContainer records the container's route and firewall verdict in d. It reports whether the route leads to the network's bridge.
-func (h *Host) routeInContainer(d *Departure, n Network, ns *link.Namespace, p Packet) (reachesBridge bool, err error) {
+func (h *Host) routeInContainer(d *Departure, n Network, ns *link.Namespace, p FiveTuple) (reachesBridge bool, err error) {
 	c := &d.Container
 	// The host forwards a pod's packet through its device on a routed network. The source is then not a local address.
 	forwards := p.Src.IsValid() && c.Inside.Interface == n.Routed.Spec().Device
@@ -133,7 +133,7 @@ func (h *Host) routeInContainer(d *Departure, n Network, ns *link.Namespace, p P
 }
 
 // forwardFromBridge records in d how the next hop is resolved, and where the frame then goes.
-func (h *Host) forwardFromBridge(d *Departure, n Network, p Packet) (err error) {
+func (h *Host) forwardFromBridge(d *Departure, n Network, p FiveTuple) (err error) {
 	c := &d.Container
 	d.Owner, _ = n.Tables.Neighbors.Lookup(d.Way.NextHop)
 	d.MAC = d.Way.MAC
@@ -199,7 +199,7 @@ type Arrival struct {
 	Reason    forward.DropReason // why overlayd drops it
 	Uplink    string             // why the TAP's bridge port cannot forward; "" if it can
 	Container Container          // the destination
-	Packet    Packet             // the inner packet
+	Packet    FiveTuple          // the inner packet
 	Filtered  bool               // the container's kernel drops it by rp_filter
 	Listens   bool               // a socket accepts it, or the kernel answers pings
 	Back      link.Way           // the container's route for the reply

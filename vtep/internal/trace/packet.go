@@ -10,8 +10,8 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// Packet describes an IP packet by the fields that forwarding depends on.
-type Packet struct {
+// FiveTuple describes an IP packet by the fields that forwarding depends on.
+type FiveTuple struct {
 	Src, Dst         netip.Addr // of one family
 	Protocol         uint8      // header.ProtoTCP, ProtoUDP or, for a ping of either family, ProtoICMP
 	SrcPort, DstPort uint16     // with ICMP, SrcPort is the identifier
@@ -22,7 +22,7 @@ const testTTL = 64
 
 // Bytes builds the packet as a TCP SYN, a UDP datagram or an echo request. It sets DF for IPv4, and pads the packet to
 // size bytes.
-func (p *Packet) Bytes(size int) []byte {
+func (p *FiveTuple) Bytes(size int) []byte {
 	ipLen, least, protocol := header.IPv4MinLen, header.ICMPLen, p.Protocol
 	if p.Dst.Is6() {
 		ipLen = header.IPv6Len
@@ -91,10 +91,10 @@ func (p *Packet) Bytes(size int) []byte {
 }
 
 // ParsePacket reads an IP packet that holds a ping, or TCP or UDP.
-func ParsePacket(b []byte) (Packet, error) {
+func ParsePacket(b []byte) (FiveTuple, error) {
 	var (
 		f frame.Parsed
-		p Packet
+		p FiveTuple
 	)
 	framed := inFrame(addr.MAC{2}, addr.MAC{2}, b)
 	if f.Parse(framed) != frame.Sound || f.L4Off == 0 {

@@ -39,7 +39,7 @@ type Passage struct {
 
 // Pass predicts how this host handles a packet that arrives on device. "" means the device of the reverse route, or no
 // device for a locally generated packet.
-func (h *Host) Pass(device string, p Packet) (*Passage, error) {
+func (h *Host) Pass(device string, p FiveTuple) (*Passage, error) {
 	ns, err := link.OpenNamespace(hostNetNS)
 	if err != nil {
 		return nil, err

@@ -36,7 +36,7 @@ var (
 )
 
 // between returns p as a firewall sees it. Without a device, that end is local.
-func (p *Packet) between(in, out string) firewall.Packet {
+func (p *FiveTuple) between(in, out string) firewall.Packet {
 	return firewall.Packet{
 		In: in, Out: out, Src: p.Src, Dst: p.Dst, Protocol: p.Protocol, SrcPort: p.SrcPort, DstPort: p.DstPort,
 		FromLocal: in == "", ToLocal: out == "",

@@ -24,7 +24,7 @@ import (
 type Tracer struct {
 	host    *Host
 	network string
-	packet  Packet
+	packet  FiveTuple
 	since   uint64 // sequence number of the last drop before the trace
 	sockets []*link.Ear
 	seen    [2]atomic.Bool // at the port of the bridge, and in the container
@@ -33,7 +33,7 @@ type Tracer struct {
 }
 
 // Trace starts to watch for a packet at the container of an endpoint.
-func (h *Host) Trace(network, id string, p Packet) (*Tracer, error) {
+func (h *Host) Trace(network, id string, p FiveTuple) (*Tracer, error) {
 	n, ns, c, err := h.container(network, id)
 	err = cmp.Or(err, c.Lost)
 	if err != nil {
@@ -97,7 +97,7 @@ func (t *Tracer) Close() (err error) {
 }
 
 // filter returns a classic BPF program that accepts the frames that hold the packet.
-func (p *Packet) filter() []bpf.Instruction {
+func (p *FiveTuple) filter() []bpf.Instruction {
 	const ip = header.EthernetLen
 	type field struct {
 		offset, size int
@@ -140,13 +140,13 @@ func (p *Packet) filter() []bpf.Instruction {
 
 // TestPacket is a packet that a container is about to send.
 type TestPacket struct {
-	Packet Packet
+	Packet FiveTuple
 	fd     int
 	ns     *link.Namespace
 }
 
 // Prepare opens the socket from which the container of an endpoint sends a test packet.
-func (h *Host) Prepare(network, id string, p Packet) (*TestPacket, error) {
+func (h *Host) Prepare(network, id string, p FiveTuple) (*TestPacket, error) {
 	_, ns, c, err := h.container(network, id)
 	err = cmp.Or(err, c.Lost)
 	if err != nil {
