@@ -171,7 +171,8 @@ func randomPolicies(t *testing.T, hosts []*dockerHost) {
 		probes := p.matrix(func(_, _, _ string, _ uint16) bool { return false })
 		for _, a := range probes {
 			protocol := map[string]policy.Protocol{"tcp": policy.TCP, "udp": policy.UDP}[a.protocol]
-			a.passes = world.Allows(policy.Packet{Src: a.from.addresses[a.to.Addr().BitLen()/128], Dst: a.to.Addr(), Protocol: protocol, Port: a.to.Port()})
+			src := a.from.addresses[a.to.Addr().BitLen()/128]
+			a.passes = world.Allows(policy.Connection{Src: src, Dst: a.to.Addr(), Protocol: protocol, Port: a.to.Port()})
 			verdicts[a.passes]++
 		}
 		if p.await(t, "with\n"+text, probes); t.Failed() {

@@ -5,19 +5,19 @@ import (
 	"slices"
 )
 
-// Packet is the first packet of a connection, after DNAT and before SNAT.
-type Packet struct {
+// Connection describes a connection by its first packet, after DNAT and before SNAT.
+type Connection struct {
 	Src, Dst netip.Addr
 	Protocol Protocol
 	Port     uint16 // of the destination
 }
 
-// Peer returns the other end, for a subject that sees the packet in a direction.
-func (p Packet) Peer(d Direction) netip.Addr {
+// Peer returns the other end, for a subject that sees the connection in a direction.
+func (conn Connection) Peer(d Direction) netip.Addr {
 	if d == Ingress {
-		return p.Src
+		return conn.Src
 	}
-	return p.Dst
+	return conn.Dst
 }
 
 // Verdict is the decision of one end of a connection.
@@ -39,13 +39,13 @@ func (w *World) At(a netip.Addr) *Subject {
 }
 
 // Allows reports whether both ends let a connection pass.
-func (w *World) Allows(p Packet) bool {
-	return !w.Decide(w.At(p.Src), Egress, p).Denied && !w.Decide(w.At(p.Dst), Ingress, p).Denied
+func (w *World) Allows(conn Connection) bool {
+	return !w.Decide(w.At(conn.Src), Egress, conn).Denied && !w.Decide(w.At(conn.Dst), Ingress, conn).Denied
 }
 
 // Decide returns the verdict of the policies of s, which is the source for Egress and the destination for Ingress. s may be nil.
-func (w *World) Decide(s *Subject, d Direction, p Packet) (v Verdict) {
-	if s == nil || p.Src == p.Dst { // a subject may always reach itself
+func (w *World) Decide(s *Subject, d Direction, conn Connection) (v Verdict) {
+	if s == nil || conn.Src == conn.Dst { // a subject may always reach itself
 		return v
 	}
 	var audited []*Policy
@@ -62,14 +62,14 @@ func (w *World) Decide(s *Subject, d Direction, p Packet) (v Verdict) {
 	if !enforced {
 		v.Isolating = audited
 	}
-	peer, destination := w.At(p.Peer(d)), s
+	peer, destination := w.At(conn.Peer(d)), s
 	if d == Egress {
 		destination = peer
 	}
 	for _, policy := range v.Isolating {
 		for _, r := range policy.Rules[d] {
-			matchesPeer := func(x Peer) bool { return w.isPeer(&x, policy.Group, p.Peer(d), peer) }
-			matchesPort := func(x Port) bool { return x.matches(p, destination) }
+			matchesPeer := func(x Peer) bool { return w.isPeer(&x, policy.Group, conn.Peer(d), peer) }
+			matchesPort := func(x Port) bool { return x.matches(conn, destination) }
 			if emptyOrContains(r.Peers, matchesPeer) && emptyOrContains(r.Ports, matchesPort) {
 				v.Allowing = policy
 				return v
@@ -97,16 +97,16 @@ func (w *World) isPeer(p *Peer, group string, a netip.Addr, s *Subject) bool {
 	return p.Groups.matchesLabels(w.Groups[s.Group])
 }
 
-func (x Port) matches(p Packet, destination *Subject) bool {
+func (x Port) matches(conn Connection, destination *Subject) bool {
 	switch {
 	case x.Protocol == ICMP:
-		return p.Protocol == ICMP || p.Protocol == ICMPv6
-	case x.Protocol != p.Protocol:
+		return conn.Protocol == ICMP || conn.Protocol == ICMPv6
+	case x.Protocol != conn.Protocol:
 		return false
 	case x.Name != "":
 		return destination != nil &&
-			slices.Contains(destination.Ports, NamedPort{x.Name, p.Protocol, p.Port}) &&
-			slices.Contains(destination.Addresses, p.Dst)
+			slices.Contains(destination.Ports, NamedPort{x.Name, conn.Protocol, conn.Port}) &&
+			slices.Contains(destination.Addresses, conn.Dst)
 	}
-	return x.First == 0 || x.First <= p.Port && p.Port <= x.Last
+	return x.First == 0 || x.First <= conn.Port && conn.Port <= x.Last
 }

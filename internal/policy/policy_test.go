@@ -83,7 +83,7 @@ func TestWhoReachesDB(t *testing.T) {
 	} {
 		w, decided, compiled := shop(c.policies...), "", ""
 		for _, i := range "123459" {
-			p := Packet{Src: addr("10.0.0." + string(i)), Dst: addr("10.0.0.1"), Protocol: TCP, Port: 5432}
+			p := Connection{Src: addr("10.0.0." + string(i)), Dst: addr("10.0.0.1"), Protocol: TCP, Port: 5432}
 			if w.Allows(p) {
 				decided += string(i)
 			}
@@ -98,7 +98,7 @@ func TestWhoReachesDB(t *testing.T) {
 }
 
 // run does with a packet what the kernel's rules do.
-func run(f *Filter, d Direction, p Packet) (v Verdict) {
+func run(f *Filter, d Direction, p Connection) (v Verdict) {
 	if f == nil || p.Src == p.Dst {
 		return v
 	}
@@ -141,7 +141,12 @@ func TestCompilerAgreesWithEvaluator(t *testing.T) {
 		w.Policies[0].Audit = r.IntN(3) == 0
 		f := Compile(w)
 		for range 400 {
-			p := Packet{Src: ends[r.IntN(len(ends))], Dst: ends[r.IntN(len(ends))], Protocol: []Protocol{TCP, UDP, SCTP}[r.IntN(3)], Port: policytest.Ports()[r.IntN(3)]}
+			p := Connection{
+				Src:      ends[r.IntN(len(ends))],
+				Dst:      ends[r.IntN(len(ends))],
+				Protocol: []Protocol{TCP, UDP, SCTP}[r.IntN(3)],
+				Port:     policytest.Ports()[r.IntN(3)],
+			}
 			for _, d := range Directions() {
 				var want Verdict
 				if s := w.At(p.Peer(1 - d)); s != nil && s.Local {

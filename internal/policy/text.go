@@ -28,12 +28,12 @@ func (p Port) String() string {
 	return fmt.Sprintf("%d-%d/%v", p.First, p.Last, p.Protocol)
 }
 
-// Destination returns the port and the protocol of a packet.
-func (p Packet) Destination() Port {
-	if !p.Protocol.HasPorts() {
-		return Port{Protocol: p.Protocol}
+// Destination returns the port and the protocol of a connection.
+func (conn Connection) Destination() Port {
+	if !conn.Protocol.HasPorts() {
+		return Port{Protocol: conn.Protocol}
 	}
-	return Port{Protocol: p.Protocol, First: p.Port, Last: p.Port}
+	return Port{Protocol: conn.Protocol, First: conn.Port, Last: conn.Port}
 }
 
 // String uses the syntax of `kubectl --selector`.

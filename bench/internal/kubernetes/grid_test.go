@@ -297,8 +297,8 @@ func (g *grid) inForce(t testing.TB, nodes ...*node) {
 
 // flow is a cell of a truth table.
 type flow struct {
-	policy.Packet // with the addresses of the pods
-	src, dst      *member
+	policy.Connection // with the addresses of the pods
+	src, dst          *member
 }
 
 // from and to report whether a pod is one of a list. A single letter stands for a namespace.
@@ -321,7 +321,8 @@ func (g *grid) flows() (all []flow) {
 			for family := range 2 {
 				for _, protocol := range protocols {
 					for _, port := range policytest.Ports() {
-						all = append(all, flow{policy.Packet{Src: src.ips[family], Dst: dst.ips[family], Protocol: protocol, Port: port}, src, dst})
+						conn := policy.Connection{Src: src.ips[family], Dst: dst.ips[family], Protocol: protocol, Port: port}
+						all = append(all, flow{conn, src, dst})
 					}
 				}
 			}

@@ -53,7 +53,7 @@ func TestKubernetesCyclonus(t *testing.T) {
 					}
 					g.inForce(t, g.sorted()...)
 					allowed := o.ask(t, g.world(), slices.Collect(maps.Values(policies)), g.flows())
-					check(t, func(f flow) bool { return !allowed[f.Packet] })
+					check(t, func(f flow) bool { return !allowed[f.Connection] })
 				}
 				for _, m := range slices.Clone(g.members) {
 					if !m.among("xa xb xc ya yb yc za zb zc") {
@@ -129,7 +129,7 @@ func startOracle(t *testing.T) *oracle {
 }
 
 // ask returns the verdicts of cyclonus. It takes only the subjects and the groups from w.
-func (o *oracle) ask(t *testing.T, w *policy.World, policies []*networkingv1.NetworkPolicy, flows []flow) map[policy.Packet]bool {
+func (o *oracle) ask(t *testing.T, w *policy.World, policies []*networkingv1.NetworkPolicy, flows []flow) map[policy.Connection]bool {
 	type packet struct {
 		From, To, ResolvedPort int
 		Protocol               corev1.Protocol
@@ -155,9 +155,9 @@ func (o *oracle) ask(t *testing.T, w *policy.World, policies []*networkingv1.Net
 	}
 	var verdicts []bool
 	linktest.Must(t, o.questions.Encode(map[string]any{"Policies": policies, "Peers": peers, "Packets": packets}), o.answers.Decode(&verdicts))
-	allowed := map[policy.Packet]bool{}
+	allowed := map[policy.Connection]bool{}
 	for i, f := range flows {
-		allowed[f.Packet] = verdicts[i]
+		allowed[f.Connection] = verdicts[i]
 	}
 	return allowed
 }

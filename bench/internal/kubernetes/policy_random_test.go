@@ -62,7 +62,7 @@ func (g *grid) random(t *testing.T, rounds int) {
 					t.Log(texts, asJSON(t, w))
 				}
 			}()
-			check(t, func(f flow) bool { return !w.Allows(f.Packet) })
+			check(t, func(f flow) bool { return !w.Allows(f.Connection) })
 		}) {
 			return
 		}

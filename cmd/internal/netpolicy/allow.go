@@ -23,7 +23,7 @@ type request struct {
 	subject   *policy.Subject // the isolated end
 	peer      *policy.Subject // nil = the other end is only an address
 	direction policy.Direction
-	packet    policy.Packet
+	packet    policy.Connection
 	verdict   policy.Verdict
 }
 

@@ -23,8 +23,8 @@ func crowd(policies ...policy.Policy) *policy.World {
 	return w
 }
 
-func between(w *policy.World, from, to int, port uint16) policy.Packet {
-	return policy.Packet{Src: w.Subjects[from].Addresses[0], Dst: w.Subjects[to].Addresses[0], Protocol: policy.TCP, Port: port}
+func between(w *policy.World, from, to int, port uint16) policy.Connection {
+	return policy.Connection{Src: w.Subjects[from].Addresses[0], Dst: w.Subjects[to].Addresses[0], Protocol: policy.TCP, Port: port}
 }
 
 func closing(name string, s policy.Selector) policy.Policy {
@@ -112,7 +112,7 @@ func TestPodFixForOtherPackets(t *testing.T) {
 	w := crowd(closing("web", policy.Selector{Labels: []policy.Requirement{{Key: "role", Values: []string{"web"}}}}))
 	outside, ping := between(w, 0, 2, 9), between(w, 0, 2, 0)
 	outside.Src, outside.Protocol, ping.Protocol = netip.MustParseAddr("192.0.2.7"), policy.SCTP, policy.ICMP
-	for packet, want := range map[policy.Packet]string{
+	for packet, want := range map[policy.Connection]string{
 		outside: `{from: [{ipBlock: {cidr: "192.0.2.7/32"}}], ports: [{protocol: SCTP, port: 9}]}`,
 		ping:    `"role": "client"}}}]}; that opens all ports too`,
 	} {

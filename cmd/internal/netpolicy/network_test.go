@@ -39,8 +39,9 @@ func shop(specs ...string) *Network {
 	return n
 }
 
-func toDB(source int) policy.Packet {
-	return policy.Packet{Src: netip.AddrFrom4([4]byte{10, 0, 0, byte(source)}), Dst: netip.MustParseAddr("10.0.0.1"), Protocol: policy.TCP, Port: 5432}
+func toDB(source int) policy.Connection {
+	src := netip.AddrFrom4([4]byte{10, 0, 0, byte(source)})
+	return policy.Connection{Src: src, Dst: netip.MustParseAddr("10.0.0.1"), Protocol: policy.TCP, Port: 5432}
 }
 
 func TestWhoReachesDB(t *testing.T) {

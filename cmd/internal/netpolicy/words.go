@@ -53,7 +53,7 @@ func (r Runtime) Titles(all []*policy.Policy) (titles []string) {
 }
 
 // Step explains the decision of a local subject's policies. It returns nil if none isolates it. s may be nil.
-func (r Runtime) Step(w *policy.World, s *policy.Subject, d policy.Direction, p policy.Packet) *overlaydv1.Step {
+func (r Runtime) Step(w *policy.World, s *policy.Subject, d policy.Direction, p policy.Connection) *overlaydv1.Step {
 	v := w.Decide(s, d, p)
 	switch {
 	case s == nil || !s.Local:

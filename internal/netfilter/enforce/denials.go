@@ -60,7 +60,7 @@ func (k record) addRules(r *nft.Rules, f family, is []expr.Any) {
 
 // Denial is a kind of packet that a policy has denied.
 type Denial struct {
-	policy.Packet
+	policy.Connection
 	Direction policy.Direction
 	Audit     bool // the packets have passed
 	Packets   uint64
@@ -69,7 +69,7 @@ type Denial struct {
 // Denials returns what the rules in a table have recorded, in no order.
 func Denials(t *nft.Table) (out []Denial, err error) {
 	for _, k := range []record{{policy.Ingress, false}, {policy.Egress, false}, {policy.Ingress, true}, {policy.Egress, true}} {
-		sums := map[policy.Packet]uint64{}
+		sums := map[policy.Connection]uint64{}
 		for _, f := range []family{ipv4, ipv6} {
 			elements, err := t.ElementCounters(f.name(k.String()))
 			if err != nil {
@@ -77,7 +77,7 @@ func Denials(t *nft.Table) (out []Denial, err error) {
 			}
 			for key, c := range elements {
 				if n := f.BitLen() / 8; len(key) == 2*n+8 {
-					sums[packetOf([]byte(key), n)] += c.Packets
+					sums[connectionOf([]byte(key), n)] += c.Packets
 				}
 			}
 		}
@@ -88,8 +88,8 @@ func Denials(t *nft.Table) (out []Denial, err error) {
 	return out, nil
 }
 
-// packetOf decodes the key of an element whose addresses have n bytes.
-func packetOf(key []byte, n int) (p policy.Packet) {
+// connectionOf decodes the key of an element whose addresses have n bytes.
+func connectionOf(key []byte, n int) (p policy.Connection) {
 	p.Src, _ = netip.AddrFromSlice(key[:n])
 	p.Dst, _ = netip.AddrFromSlice(key[n : 2*n])
 	p.Protocol = policy.Protocol(key[2*n])

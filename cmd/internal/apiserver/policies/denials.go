@@ -133,7 +133,7 @@ func addDenials(res *overlaydv1.ListDenialsResponse, all []enforce.Denial, w *po
 			Source: d.Src.String(), SourceName: name(d.Src), Destination: d.Dst.String(), DestinationName: name(d.Dst),
 		}
 		if s := at[d.Peer(1-d.Direction)]; s != nil {
-			v := w.Decide(s, d.Direction, d.Packet)
+			v := w.Decide(s, d.Direction, d.Connection)
 			if !v.Denied && !v.Audited {
 				continue
 			}

@@ -100,7 +100,7 @@ func describePolicy(w *policy.World, p *policy.Policy, r netpolicy.Runtime) *ove
 }
 
 // ExplainContainer returns the step of `overlayctl explain`, or nil.
-func (s *Service) ExplainContainer(e *statev1.Endpoint, d policy.Direction, p policy.Packet) *overlaydv1.Step {
+func (s *Service) ExplainContainer(e *statev1.Endpoint, d policy.Direction, p policy.Connection) *overlaydv1.Step {
 	w := s.Agent.Policies.World(e.Network)
 	_, id, local := s.Agent.InVTEP(e)
 	if w == nil || len(w.Subjects) == 0 || !local {
@@ -145,7 +145,7 @@ func (s *Service) gapsOf(network string, w *policy.World, subject string) string
 }
 
 // ExplainPod returns the step of `overlayctl explain`, or nil.
-func (s *Service) ExplainPod(d policy.Direction, p policy.Packet) *overlaydv1.Step {
+func (s *Service) ExplainPod(d policy.Direction, p policy.Connection) *overlaydv1.Step {
 	if w := s.Pods.World(); w != nil {
 		return netpolicy.Kubernetes.Step(w, w.At(p.Peer(1-d)), d, p)
 	}

@@ -12,18 +12,18 @@ import (
 
 // policies knows the network policies that this host enforces. Its methods return nil if none has a say.
 type policies interface {
-	ExplainContainer(*statev1.Endpoint, policy.Direction, policy.Packet) *overlaydv1.Step
-	ExplainPod(policy.Direction, policy.Packet) *overlaydv1.Step
+	ExplainContainer(*statev1.Endpoint, policy.Direction, policy.Connection) *overlaydv1.Step
+	ExplainPod(policy.Direction, policy.Connection) *overlaydv1.Step
 }
 
-func policyPacket(p vtep.Packet) policy.Packet {
-	return policy.Packet{Src: p.Src, Dst: p.Dst, Protocol: policy.Protocol(p.Protocol), Port: p.DstPort}
+func policyConnection(p vtep.Packet) policy.Connection {
+	return policy.Connection{Src: p.Src, Dst: p.Dst, Protocol: policy.Protocol(p.Protocol), Port: p.DstPort}
 }
 
 // containerPolicy returns the decision of a local container's policies, on its bridge.
 func (x *Explainer) containerPolicy(e *statev1.Endpoint, d policy.Direction, p vtep.Packet) []*overlaydv1.Step {
 	if x.Policies != nil {
-		if s := x.Policies.ExplainContainer(e, d, policyPacket(p)); s != nil {
+		if s := x.Policies.ExplainContainer(e, d, policyConnection(p)); s != nil {
 			return []*overlaydv1.Step{s}
 		}
 	}
@@ -37,7 +37,7 @@ func (x *Explainer) podPolicy(r *vtep.Passage, p vtep.Packet) (steps []*overlayd
 	}
 	p.Dst, p.DstPort = cmp.Or(r.Led.Addr(), p.Dst), cmp.Or(r.Led.Port(), p.DstPort)
 	for _, d := range policy.Directions() {
-		if s := x.Policies.ExplainPod(d, policyPacket(p)); s != nil && !verdict.Ended(steps) {
+		if s := x.Policies.ExplainPod(d, policyConnection(p)); s != nil && !verdict.Ended(steps) {
 			steps = append(steps, s)
 		}
 	}
