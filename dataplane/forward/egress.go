@@ -199,21 +199,11 @@ func (e *Egress) one(f *frame.Frame) {
 	}
 	e.in.frames += frames
 	e.in.bytes += bytes
-	if reason == NotDropped && size == 0 && f.Offload.Flags&header.VirtioFlagNeedsCsum != 0 {
-		reason = e.complete(b, &f.Offload)
+	answered := false
+	if reason == NotDropped {
+		answered, reason = e.admit(f, size)
 	}
-	if reason == NotDropped && e.net.Isolate {
-		answered := false
-		answered, reason = e.isolated(b)
-		if answered {
-			return
-		}
-	}
-	switch {
-	case reason != NotDropped:
-	case !e.net.AllowNested && nested(b, &e.p, e.opt.Port):
-		reason = NestedVXLAN
-	case !e.net.Isolate && e.suppress(b):
+	if answered {
 		return
 	}
 	if reason != NotDropped {
@@ -221,37 +211,78 @@ func (e *Egress) one(f *frame.Frame) {
 		return
 	}
 	header.VXLAN(f.Buf).Encode(e.net.VNI)
-	s := Send{
+	e.route(f, size, &Send{
 		Bucket: int(e.p.FlowHash(b)) & (e.opt.Buckets - 1),
 		TOS:    innerECN(b, &e.p),
 		Frames: frames,
 		Bytes:  bytes,
-	}
-	dst := header.Ethernet(b).Dst()
-	if !dst.IsMulticast() {
-		if id, ok := e.net.FDB.Lookup(dst); ok {
-			if !e.reaches(id) {
-				e.drop(DestinationLocal, frames, b, nil)
-				return
-			}
-			if e.seal != 0 && e.key(id) == nil {
-				e.refuse(SealNoKey, f, size, frames, bytes)
-				return
-			}
-			s.VTEP, e.known = id, true
-			if f.Congested && !e.signalCongestion(b, size, &s) {
-				return
-			}
-			e.clamp(b, e.net.room(&e.view.vteps[id]))
-			e.created += e.send(f, size, s) - s.Frames
-			return
-		}
-		if e.net.Isolate {
-			e.refuse(DestinationUnknown, f, size, frames, bytes)
-			return
+	})
+}
+
+// admit completes the checksum of the well-formed frame f, and applies the network's checks. size is its GSO size, or 0.
+// answered means that f was an ARP or ND request, and that its reply is in e.Answers.
+func (e *Egress) admit(f *frame.Frame, size int) (answered bool, reason DropReason) {
+	b := f.Bytes()
+	if size == 0 && f.Offload.Flags&header.VirtioFlagNeedsCsum != 0 {
+		reason = e.complete(b, &f.Offload)
+		if reason != NotDropped {
+			return false, reason
 		}
 	}
-	e.flood(f, size, s)
+	if e.net.Isolate {
+		answered, reason = e.isolated(b)
+		if answered || reason != NotDropped {
+			return answered, reason
+		}
+	}
+	if !e.net.AllowNested && nested(b, &e.p, e.opt.Port) {
+		return false, NestedVXLAN
+	}
+	if e.net.Isolate {
+		return false, NotDropped // isolated has looked for an answer
+	}
+	return e.suppress(b), NotDropped
+}
+
+// route sends f to the VTEP of its destination MAC address, or floods it.
+func (e *Egress) route(f *frame.Frame, size int, s *Send) {
+	dst := header.Ethernet(f.Bytes()).Dst()
+	if dst.IsMulticast() {
+		e.flood(f, size, *s)
+		return
+	}
+	id, known := e.net.FDB.Lookup(dst)
+	switch {
+	case known:
+		s.VTEP = id
+		e.unicast(f, size, s)
+	case e.net.Isolate:
+		e.refuse(DestinationUnknown, f, size, s.Frames, s.Bytes)
+	default:
+		e.flood(f, size, *s)
+	}
+}
+
+// unicast sends f to s.VTEP only.
+func (e *Egress) unicast(f *frame.Frame, size int, s *Send) {
+	b := f.Bytes()
+	if !e.reaches(s.VTEP) {
+		e.drop(DestinationLocal, s.Frames, b, nil)
+		return
+	}
+	if e.seal != 0 && e.key(s.VTEP) == nil {
+		e.refuse(SealNoKey, f, size, s.Frames, s.Bytes)
+		return
+	}
+	e.known = true
+	if f.Congested {
+		remains := e.signalCongestion(b, size, s)
+		if !remains {
+			return
+		}
+	}
+	e.clamp(b, e.net.room(&e.view.vteps[s.VTEP]))
+	e.created += e.send(f, size, *s) - s.Frames
 }
 
 // refuse drops f, which is already counted as received. If the cause may be a registration or key that has not arrived
@@ -283,8 +314,9 @@ func (e *Egress) complete(b []byte, h *header.VirtioNet) DropReason {
 	if !gso.CompleteOffload(b, h) {
 		return BadOffload
 	}
-	if h.CsumStart == e.p.L4Off && (e.p.Proto == header.ProtoTCP && h.CsumOffset == header.TCPChecksumOffset ||
-		e.p.Proto == header.ProtoUDP && h.CsumOffset == header.UDPChecksumOffset) {
+	tcpField := e.p.Proto == header.ProtoTCP && h.CsumOffset == header.TCPChecksumOffset
+	udpField := e.p.Proto == header.ProtoUDP && h.CsumOffset == header.UDPChecksumOffset
+	if h.CsumStart == e.p.L4Off && (tcpField || udpField) {
 		return NotDropped
 	}
 	return faultReasons[e.p.Parse(b)]
@@ -468,8 +500,10 @@ func (e *Egress) sendPlain(buf []byte, s Send) int {
 // destination, and only the last datagram may be shorter. Merging only with the previous send preserves order. seal is
 // the encryption overhead per datagram.
 func (l *Send) join(s *Send, maxSegments, seal int) bool {
-	if l.closed || l.Whole || l.PerDatagram != 1 || l.VTEP != s.VTEP || l.Bucket != s.Bucket || l.TOS != s.TOS ||
-		s.Size > l.Size || l.Frames == maxSegments || l.total+s.Size+(l.Frames+1)*seal > maxSend {
+	open := !l.closed && !l.Whole && l.PerDatagram == 1
+	sameHeaders := l.VTEP == s.VTEP && l.Bucket == s.Bucket && l.TOS == s.TOS
+	hasRoom := l.Frames != maxSegments && l.total+s.Size+(l.Frames+1)*seal <= maxSend
+	if !open || !sameHeaders || !hasRoom || s.Size > l.Size {
 		return false
 	}
 	l.closed = s.Size < l.Size

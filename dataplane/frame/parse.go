@@ -204,26 +204,28 @@ func (p *Parsed) parseIPv6(b []byte, off int) Fault {
 	}
 	p.End = off + end
 	p.DstOff = uint16(off + 24)
-	ip = ip[:end]
+	return p.parseIPv6Chain(b, off)
+}
+
+// parseIPv6Chain parses what follows the fixed IPv6 header at b[off:]: the extension headers, and then the upper layer.
+func (p *Parsed) parseIPv6Chain(b []byte, off int) Fault {
+	ip := b[off:p.End]
 	next := ip[6]
 	at := header.IPv6Len
 	for range maxExtensions + 1 { // one more round for the upper layer
-		var size int
 		switch next {
-		case header.ProtoHopByHop, header.ProtoRouting, header.ProtoDestOpts:
-			if len(ip) < at+8 {
+		case header.ProtoHopByHop, header.ProtoRouting, header.ProtoDestOpts, header.ProtoAH:
+			size := extensionLen(next, ip[at:])
+			if size == 0 {
 				return BadIPOption
 			}
-			size = 8 + int(ip[at+1])*8
-		case header.ProtoAH:
-			if len(ip) < at+8 {
+			valid := p.parseExtension(next, ip[at:at+size], off+at)
+			if !valid {
 				return BadIPOption
 			}
-			size = 8 + int(ip[at+1])*4
+			next = ip[at]
+			at += size
 		case header.ProtoFragment:
-			if len(ip) < at+8 {
-				return BadFragment
-			}
 			next, at = p.parseIPv6Fragment(ip, at)
 			if at == 0 {
 				return BadFragment
@@ -232,21 +234,31 @@ func (p *Parsed) parseIPv6(b []byte, off int) Fault {
 				p.Proto = next
 				return Sound
 			}
-			continue
 		default:
 			p.Proto = next
 			if p.DstOff == 0 {
-				return Sound
+				return Sound // the transport checksum covers a destination that is unknown
 			}
 			return p.parseL4(b, off+at)
 		}
-		if len(ip) < at+size || !p.parseExtension(next, ip[at:at+size], off+at) {
-			return BadIPOption
-		}
-		next = ip[at]
-		at += size
 	}
 	return BadIPOption
+}
+
+// extensionLen returns the length of the extension header at the start of b, or 0 if it is truncated.
+func extensionLen(kind uint8, b []byte) int {
+	if len(b) < 8 {
+		return 0
+	}
+	unit := 8
+	if kind == header.ProtoAH { // RFC 4302, section 2.2
+		unit = 4
+	}
+	size := 8 + int(b[1])*unit
+	if len(b) < size {
+		return 0
+	}
+	return size
 }
 
 // parseExtension validates the extension header h at frame offset off.
@@ -299,6 +311,9 @@ func (p *Parsed) parseRoute(h []byte, off int) bool {
 // parseIPv6Fragment handles the fragment header at ip[at:]. It returns the next header and its offset, which is 0 for a
 // bad fragment. An atomic fragment (RFC 6946) counts as a whole packet.
 func (p *Parsed) parseIPv6Fragment(ip []byte, at int) (next uint8, off int) {
+	if len(ip) < at+8 {
+		return 0, 0
+	}
 	next = ip[at]
 	word := binary.BigEndian.Uint16(ip[at+2:])
 	off = at + 8

@@ -271,21 +271,7 @@ func (p *Packet) transport(proto uint8, b []byte, state checksumState) (err erro
 		}
 		return verifyL4("TCP", state, p.TCP.Checksum, pseudo, b)
 	case proto == header.ProtoUDP:
-		p.UDP = new(layers.UDP)
-		p.Payload, err = layer(p.UDP, "UDP", b)
-		if err != nil {
-			return err
-		}
-		if int(p.UDP.Length) != len(b) {
-			return fmt.Errorf("UDP: length %d of %d bytes", p.UDP.Length, len(b))
-		}
-		if p.UDP.Checksum == 0 && state != checksumPartial {
-			if p.IPv6 != nil && state == checksumFull {
-				return errors.New("UDP: no checksum over IPv6")
-			}
-			return nil
-		}
-		return verifyL4("UDP", state, p.UDP.Checksum, pseudo, b)
+		return p.decodeUDP(b, pseudo, state)
 	case proto == header.ProtoICMP && p.IPv4 != nil:
 		p.ICMP = new(layers.ICMPv4)
 		p.Payload, err = layer(p.ICMP, "ICMP", b)
@@ -294,17 +280,43 @@ func (p *Packet) transport(proto uint8, b []byte, state checksumState) (err erro
 		}
 		return verifyL4("ICMP", checksumFull, p.ICMP.Checksum, 0, b)
 	case proto == header.ProtoICMPv6 && p.IPv6 != nil:
-		p.ICMPv6 = new(layers.ICMPv6)
-		p.Payload, err = layer(p.ICMPv6, "ICMPv6", b)
-		if err != nil {
-			return err
-		}
-		if typ := b[0]; typ >= header.ICMPv6RouterSol && typ <= header.ICMPv6Redirect && p.IPv6.HopLimit != 255 {
-			return fmt.Errorf("ICMPv6: type %d with hop limit %d, want 255", typ, p.IPv6.HopLimit)
-		}
-		return verifyL4("ICMPv6", checksumFull, p.ICMPv6.Checksum, pseudo, b)
+		return p.decodeICMPv6(b, pseudo)
 	}
 	return nil
+}
+
+// decodeUDP decodes and checks the datagram b. pseudo is the sum of its pseudo-header.
+func (p *Packet) decodeUDP(b []byte, pseudo uint16, state checksumState) (err error) {
+	p.UDP = new(layers.UDP)
+	p.Payload, err = layer(p.UDP, "UDP", b)
+	if err != nil {
+		return err
+	}
+	if int(p.UDP.Length) != len(b) {
+		return fmt.Errorf("UDP: length %d of %d bytes", p.UDP.Length, len(b))
+	}
+	if p.UDP.Checksum == 0 && state != checksumPartial {
+		if p.IPv6 != nil && state == checksumFull {
+			return errors.New("UDP: no checksum over IPv6")
+		}
+		return nil
+	}
+	return verifyL4("UDP", state, p.UDP.Checksum, pseudo, b)
+}
+
+// decodeICMPv6 decodes and checks the message b. pseudo is the sum of its pseudo-header.
+func (p *Packet) decodeICMPv6(b []byte, pseudo uint16) (err error) {
+	p.ICMPv6 = new(layers.ICMPv6)
+	p.Payload, err = layer(p.ICMPv6, "ICMPv6", b)
+	if err != nil {
+		return err
+	}
+	typ := b[0]
+	neighborDiscovery := typ >= header.ICMPv6RouterSol && typ <= header.ICMPv6Redirect
+	if neighborDiscovery && p.IPv6.HopLimit != 255 {
+		return fmt.Errorf("ICMPv6: type %d with hop limit %d, want 255", typ, p.IPv6.HopLimit)
+	}
+	return verifyL4("ICMPv6", checksumFull, p.ICMPv6.Checksum, pseudo, b)
 }
 
 // verifyL4 checks the checksum field of a transport header against what state wants.
