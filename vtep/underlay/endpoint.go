@@ -132,10 +132,31 @@ func (e *Endpoint) open(c Config) error {
 	}
 	receivers, senders := e.owned[:c.Receivers], e.owned[c.Receivers:]
 	for i, fd := range receivers {
-		if err := e.receiver(fd, c, c.GRO && (c.Steer == nil || i < len(receivers)-1)); err != nil {
+		extra := c.Steer != nil && i == len(receivers)-1 // see Config.Steer
+		if err := e.receiver(fd, c, c.GRO && !extra); err != nil {
 			return err
 		}
 	}
+	if err := e.setSources(senders, c); err != nil {
+		return err
+	}
+	e.slot.Put(e.owned...)
+	if c.Local.Is6() && c.Sources > 0 {
+		if err := e.openZeroChecksum(c); err != nil {
+			return err
+		}
+	}
+	if c.Steer == nil {
+		return nil
+	}
+	var err error
+	e.steering, err = c.Steer(receivers)
+	return err
+}
+
+// setSources configures the sending sockets, and divides them between unencrypted and encrypted datagrams. Without
+// Config.Sources, the first receiver also sends.
+func (e *Endpoint) setSources(senders []int, c Config) error {
 	for _, fd := range senders {
 		if err := e.sending(fd, c); err != nil {
 			return err
@@ -155,24 +176,19 @@ func (e *Endpoint) open(c Config) error {
 	for _, fd := range e.sources {
 		e.ports = append(e.ports, localPort(fd))
 	}
-	e.slot.Put(e.owned...)
-	if c.Local.Is6() && c.Sources > 0 {
-		// It needs a socket of its own, because the kernel segments only with checksums.
-		var err error
-		e.zero, err = e.socket(c)
-		if err != nil {
-			return err
-		}
-		if err := errors.Join(e.sending(e.zero, c), bindAnywhere(e.zero, c), unix.SetsockoptInt(e.zero, unix.IPPROTO_UDP, unix.UDP_NO_CHECK6_TX, 1)); err != nil {
-			return err
-		}
+	return nil
+}
+
+// openZeroChecksum opens the socket of SendZeroChecksum. The sources cannot serve, because the kernel segments only with checksums.
+func (e *Endpoint) openZeroChecksum(c Config) (err error) {
+	e.zero, err = e.socket(c)
+	if err != nil {
+		return err
 	}
-	if c.Steer == nil {
-		return nil
-	}
-	var err error
-	e.steering, err = c.Steer(receivers)
-	return err
+	return errors.Join(
+		e.sending(e.zero, c),
+		bindAnywhere(e.zero, c),
+		unix.SetsockoptInt(e.zero, unix.IPPROTO_UDP, unix.UDP_NO_CHECK6_TX, 1))
 }
 
 // bindAll fills e.owned with bound sockets, or takes those of the previous process. The receivers come first.
@@ -264,7 +280,8 @@ func (e *Endpoint) receiver(fd int, c Config, gro bool) (err error) {
 var rejectAll = unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: 0}
 
 func attachFilter(fd int, filter ...unix.SockFilter) error {
-	if err := unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}); err != nil {
+	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
+	if err := unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &program); err != nil {
 		return fmt.Errorf("attaching a filter: %w", err)
 	}
 	return nil

@@ -92,7 +92,8 @@ func (r *Receiver) Receive(batch []forward.Received) (int, error) {
 	}
 	for {
 		// RawSyscall is safe because the socket is non-blocking: see package poll.
-		k, _, errno := unix.RawSyscall6(unix.SYS_RECVMMSG, uintptr(r.fd), uintptr(unsafe.Pointer(&r.msgs[0])), uintptr(n), unix.MSG_DONTWAIT, 0, 0)
+		k, _, errno := unix.RawSyscall6(unix.SYS_RECVMMSG,
+			uintptr(r.fd), uintptr(unsafe.Pointer(&r.msgs[0])), uintptr(n), unix.MSG_DONTWAIT, 0, 0)
 		switch errno {
 		case 0:
 			bytes := 0

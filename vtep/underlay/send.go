@@ -288,7 +288,8 @@ func (s *Sender) flush(to Reporter) {
 func (s *Sender) sendmmsg(i, n int) (int, unix.Errno) {
 	// All buffers stay reachable: msgs and iov hold typed pointers, and the caller's pieces hold the parts that gather
 	// merged. RawSyscall is safe because the call does not block: see package poll.
-	r, _, errno := unix.RawSyscall6(unix.SYS_SENDMMSG, uintptr(s.fd), uintptr(unsafe.Pointer(&s.msgs[i])), uintptr(n-i), unix.MSG_DONTWAIT, 0, 0)
+	r, _, errno := unix.RawSyscall6(unix.SYS_SENDMMSG,
+		uintptr(s.fd), uintptr(unsafe.Pointer(&s.msgs[i])), uintptr(n-i), unix.MSG_DONTWAIT, 0, 0)
 	if errno != unix.EAGAIN || !s.wait {
 		return int(r), errno
 	}
