@@ -79,6 +79,7 @@ type Send struct {
 	clear       int // encrypted sends only: start index in Egress.clear.pieces
 	total       int // total length of the datagrams
 	closed      bool
+	overlaps    bool // the plaintext pieces come from gso.Overlap
 }
 
 // Egress turns batches of frames from one network's TAP into sends. Sends, Pieces and Answers point into the batch and
@@ -526,6 +527,14 @@ func (e *Egress) sendSuperframe(f *frame.Frame, size int, s Send) int {
 func (e *Egress) sendCut(b []byte, size int, s Send) int {
 	payload := gso.Payload(&e.p)
 	frames := gso.Segments(payload, size)
+	if e.seal != 0 && e.known { // a flood needs the payload more than once
+		if pieces := gso.Overlap(e.Pieces, e.arena, e.prefix[:], b, &e.p, size, sumOnceFrom); pieces != nil {
+			s.PerDatagram, s.overlaps = 2, true
+			e.emit(s, len(e.Pieces), frames, int(e.p.PayloadOff), size, payload)
+			e.Pieces = pieces
+			return frames
+		}
+	}
 	if e.cut.size != size {
 		first, per := len(e.Pieces), 1
 		var pieces [][]byte

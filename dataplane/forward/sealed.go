@@ -96,7 +96,12 @@ func (e *Egress) sealSend(out []byte, s *Send, lane *seal.Lane) ([]byte, bool) {
 	for i := s.First; i < s.End; i += s.PerDatagram {
 		at := len(out)
 		datagram := e.clear.pieces[i]
-		if s.PerDatagram > 1 {
+		switch {
+		case s.overlaps:
+			// The headers overwrite the end of the previous segment, which is already encrypted.
+			datagram = e.clear.pieces[i+1]
+			copy(datagram, e.clear.pieces[i])
+		case s.PerDatagram > 1:
 			// The cipher needs contiguous input. Gather the pieces in out and encrypt in place.
 			datagram = out[at+seal.HeaderLen : at+seal.HeaderLen]
 			for _, p := range e.clear.pieces[i : i+s.PerDatagram] {

@@ -123,11 +123,14 @@ func (c *Coalescer) Add(b []byte, p *frame.Parsed, sum gso.Checksum) {
 }
 
 // Continue adds b if it is the next frame in the flow of the last Add, and reports whether it did. b must have the same
-// length, valid checksums, and the same headers except for the sequence number and IPv4 ID. Header-based decisions
+// length, valid or partial checksums, and the same headers except for the sequence number and IPv4 ID. Header-based decisions
 // about the earlier frame then apply to b, so b needs no parsing. b must not change until the items are written.
 func (c *Coalescer) Continue(b []byte) bool {
 	it := c.last
-	if it == nil || !it.continuedBy(b) || gso.Verify(b, &it.parsed) != gso.Complete {
+	if it == nil || !it.continuedBy(b) {
+		return false
+	}
+	if sum := gso.Verify(b, &it.parsed); sum != gso.Complete && sum != gso.Partial {
 		return false
 	}
 	it.take(b, &it.parsed)

@@ -67,6 +67,55 @@ func Train(pieces [][]byte, a *Arena, prefix, b []byte, p *frame.Parsed, size in
 	return split(pieces, a, prefix, b, p, size, true)
 }
 
+// Overlap is like Split for a TCP sender that encrypts each frame from contiguous memory. It copies only the first frame's
+// payload. Frames with at least partialFrom payload bytes get a partial checksum, so the caller must authenticate them.
+//
+// The second piece of each frame has the length of the whole frame with its prefix, and ends with the payload. The caller
+// completes it by copying the first piece to its start. That overwrites the end of the previous payload in b, so the frames
+// must be consumed once, and in order. The headers of b stay intact.
+//
+// Overlap also returns nil if b is not TCP, or if size is less than the length of the prefix and the headers.
+func Overlap(pieces [][]byte, a *Arena, prefix, b []byte, p *frame.Parsed, size, partialFrom int) [][]byte {
+	start := int(p.PayloadOff)
+	hlen := len(prefix) + start
+	if p.Proto != header.ProtoTCP || size < hlen {
+		return nil
+	}
+	frames := Segments(Payload(p), size)
+	firstLen := hlen + min(size, Payload(p))
+	mem := a.Alloc(firstLen + frames*hlen)
+	if mem == nil {
+		return nil
+	}
+	first, headers := mem[:firstLen], mem[firstLen:]
+	copy(first[hlen:], b[start:])
+	var c cutter
+	c.init(b, p)
+	pseudoSum := pseudo(b, p, 0)
+	for i := range frames {
+		end := min(start+size, p.End)
+		h := headers[i*hlen:][:hlen]
+		copy(h, prefix)
+		f := h[len(prefix):]
+		copy(f, b)
+		if end-start < partialFrom {
+			c.write(f, b[start:end], i, end == p.End)
+		} else {
+			c.writeIP(f, end-start, i)
+			tcp := header.TCP(f[p.L4Off:])
+			c.writeTCP(tcp, end-start, i, end == p.End)
+			tcp.SetChecksum(checksum.Fold(pseudoSum + uint64(len(tcp)+end-start)))
+		}
+		if i == 0 {
+			pieces = append(pieces, h, first)
+		} else {
+			pieces = append(pieces, h, b[start-hlen:end])
+		}
+		start = end
+	}
+	return pieces
+}
+
 func split(pieces [][]byte, a *Arena, prefix, b []byte, p *frame.Parsed, size int, whole bool) [][]byte {
 	hlen := int(p.PayloadOff)
 	payload := b[hlen:p.End]
@@ -131,29 +180,14 @@ func (c *cutter) init(b []byte, p *frame.Parsed) {
 // write turns f, a copy of the superframe's headers, into the headers of frame i with this payload.
 func (c *cutter) write(f, payload []byte, i int, last bool) {
 	p := c.p
-	ip := f[p.L3Off:]
-	l3len := len(ip) + len(payload)
-	if p.L3 == frame.IPv4 {
-		id := c.id + uint16(i)
-		binary.BigEndian.PutUint16(ip[2:], uint16(l3len))
-		binary.BigEndian.PutUint16(ip[4:], id)
-		binary.BigEndian.PutUint16(ip[10:], ^checksum.Fold(c.ipSum+uint64(l3len)+uint64(id)))
-	} else {
-		binary.BigEndian.PutUint16(ip[4:], uint16(l3len-header.IPv6Len))
-	}
+	c.writeIP(f, len(payload), i)
 	l4 := f[p.L4Off:]
 	l4len := len(l4) + len(payload)
 	sum := checksum.Sum(payload, c.l4Sum+uint64(l4len))
 	if p.Proto == header.ProtoTCP {
-		binary.BigEndian.PutUint32(l4[4:], c.seq)
-		if !last {
-			l4[13] &^= header.TCPFin | header.TCPPsh
-		}
-		if i > 0 {
-			l4[13] &^= header.TCPCwr
-		}
-		binary.BigEndian.PutUint16(l4[16:], ^checksum.Fold(sum+uint64(c.seq)+uint64(l4[13])))
-		c.seq += uint32(len(payload))
+		sum += uint64(c.seq)
+		c.writeTCP(l4, len(payload), i, last)
+		binary.BigEndian.PutUint16(l4[16:], ^checksum.Fold(sum+uint64(l4[13])))
 		return
 	}
 	binary.BigEndian.PutUint16(l4[4:], uint16(l4len))
@@ -162,6 +196,33 @@ func (c *cutter) write(f, payload []byte, i int, last bool) {
 		v = 0xffff
 	}
 	binary.BigEndian.PutUint16(l4[6:], v)
+}
+
+// writeIP updates the IP header in f for frame i, which has so many payload bytes.
+func (c *cutter) writeIP(f []byte, payload, i int) {
+	p := c.p
+	ip := f[p.L3Off:]
+	l3len := len(ip) + payload
+	if p.L3 == frame.IPv4 {
+		id := c.id + uint16(i)
+		binary.BigEndian.PutUint16(ip[2:], uint16(l3len))
+		binary.BigEndian.PutUint16(ip[4:], id)
+		binary.BigEndian.PutUint16(ip[10:], ^checksum.Fold(c.ipSum+uint64(l3len)+uint64(id)))
+	} else {
+		binary.BigEndian.PutUint16(ip[4:], uint16(l3len-header.IPv6Len))
+	}
+}
+
+// writeTCP sets the sequence number and flags of frame i, which has so many payload bytes.
+func (c *cutter) writeTCP(l4 []byte, payload, i int, last bool) {
+	binary.BigEndian.PutUint32(l4[4:], c.seq)
+	if !last {
+		l4[13] &^= header.TCPFin | header.TCPPsh
+	}
+	if i > 0 {
+		l4[13] &^= header.TCPCwr
+	}
+	c.seq += uint32(payload)
 }
 
 // pseudo returns the sum of the pseudo-header of the TCP or UDP packet of length bytes in b (RFC 9293,
