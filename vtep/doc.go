@@ -20,7 +20,7 @@
 //
 // Where else to look:
 //
-//   - userspace forwarding: worker.go, tapreader.go, socketreader.go; queueing by flow: intake.go; frames that wait for
+//   - userspace forwarding: worker.go, tapreader.go, tapsender.go, socketreader.go; queueing by flow: intake.go; frames that wait for
 //     a mapping: waits.go
 //   - the fast path: package internal/datapath; sharing the VXLAN port: sharing.go and package internal/datapath/steer
 //   - desired state: spec.go, apply.go (Apply and Prune), validate.go, features.go; package stations (MAC to VTEP)

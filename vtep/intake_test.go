@@ -27,6 +27,10 @@ type stepped struct {
 }
 
 func newStepped(t *testing.T, disable ...string) *stepped {
+	return newSteppedWith(t, blue(0, "IPv4"), disable...)
+}
+
+func newSteppedWith(t *testing.T, network Network, disable ...string) *stepped {
 	p := newPair(t)
 	s := &stepped{t: t, far: udpOn(t, p, 1)}
 	raw, err := s.far.SyscallConn()
@@ -40,7 +44,7 @@ func newStepped(t *testing.T, disable ...string) *stepped {
 	})
 	linktest.Must(t, err)
 	t.Cleanup(func() { v.Close() })
-	linktest.Must(t, v.AddNetwork(blue(0, "IPv4")))
+	linktest.Must(t, v.AddNetwork(network))
 	s.v, s.n = v, v.list.all()[0]
 	s.worker, err = newWorker(&v.workers.env, 0)
 	linktest.Must(t, err, s.serve(s.n))

@@ -29,7 +29,9 @@ type socketReader struct {
 func (w *worker) newSocketReader(e *underlay.Endpoint, i int, class *fq.Class) *socketReader {
 	in := &socketReader{
 		w: w, local: e.Local, receiver: e.Receivers[i],
-		ingress: forward.NewIngress(w.env.tables, &w.env.counters.drops, w.env.counters.samples, forward.Options{Port: w.env.vxlanPort, Arena: w.arena, Backlog: w.backlog}),
+		ingress: forward.NewIngress(w.env.tables, &w.env.counters.drops, w.env.counters.samples, forward.Options{
+			Port: w.env.vxlanPort, Arena: w.arena, Backlog: w.backlog,
+		}),
 	}
 	in.lane = fq.Lane{Class: class, Forward: in.forwardQueued}
 	in.noteEpoch()
@@ -81,6 +83,9 @@ func (in *socketReader) forward(packets int) {
 	env, buffers := in.w.env, in.w.buffers[:packets]
 	for i := range buffers {
 		in.w.count(len(buffers[i].Data))
+	}
+	if !fq.IsSmall(in.w.moved) {
+		in.w.sendCollected() // small frames do not wait for bulk traffic
 	}
 	in.ingress.Process(buffers, env.now())
 	env.counters.received.Add(uint64(in.ingress.Datagrams))

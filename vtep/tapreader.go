@@ -5,37 +5,23 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/dataplane/forward"
-	"github.com/overlayd/overlayd/dataplane/gro"
-	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
 	"github.com/overlayd/overlayd/vtep/internal/fq"
 	"github.com/overlayd/overlayd/vtep/tap"
-	"github.com/overlayd/overlayd/vtep/underlay"
 )
 
-// tapReader is the egress half: it reads one queue of a TAP and sends to the underlay.
+// tapReader is the egress half: it reads one queue of a TAP and passes the frames to a tapSender.
 type tapReader struct {
 	w      *worker
 	n      *network
 	queue  tap.Queue
-	egress *forward.Egress
+	sender *tapSender
 	lane   fq.Lane
-	large  bool         // the last batch had GSO packets
-	single bool         // the last batch is one frame in w.spare
-	epoch  tables.Epoch // at the start of the current send
+	large  bool // the last batch had GSO packets
+	single bool // the last batch is one frame in w.spare
 }
 
-func (w *worker) newTAPReader(n *network, q tap.Queue, class *fq.Class) *tapReader {
-	if n.fwd.Sealed && w.sealer == nil {
-		w.sealer = forward.NewSealer(w.index)
-	}
-	o := &tapReader{
-		w: w, n: n, queue: q,
-		egress: forward.NewEgress(w.env.tables, n.fwd, w.env.counters.samples, forward.Options{
-			Port: w.env.vxlanPort, Buckets: w.env.features.buckets(), MaxSegments: underlay.MaxSegments, Arena: w.arena, Backlog: w.backlog,
-			Sealer: w.sealer, Scratch: w.scratch,
-		}),
-	}
+func (w *worker) newTAPReader(sender *tapSender, q tap.Queue, class *fq.Class) *tapReader {
+	o := &tapReader{w: w, n: sender.n, queue: q, sender: sender}
 	o.lane = fq.Lane{Class: class, Forward: o.forwardQueued}
 	return o
 }
@@ -64,6 +50,7 @@ func readable(fd int) bool {
 
 // drain forwards the frames that wait in the kernel. It is bounded in case the queue keeps filling.
 func (o *tapReader) drain() {
+	defer o.w.sendCollected()
 	for range 2 * queueLength / batchSize {
 		if !o.waiting() {
 			return
@@ -123,45 +110,9 @@ func (o *tapReader) forwardQueued(packets []*fq.Packet) {
 
 // forward handles the first frames of the worker's batch.
 func (o *tapReader) forward(packets int) {
-	env, frames := o.w.env, o.w.frames[:packets]
+	frames := o.w.frames[:packets]
 	for i := range frames {
 		o.w.count(len(frames[i].Buf))
 	}
-	o.send(func() { o.egress.Process(frames, env.now()) })
-	if o.n.fast.Tables != nil {
-		env.fast.Left(frames)
-	}
-}
-
-// send calls decide, then passes the resulting datagrams and replies to the kernel.
-func (o *tapReader) send(decide func()) {
-	env, e := o.w.env, o.egress
-	env.sockets.mu.RLock()
-	decide()
-	o.epoch = env.fast.Epoch()
-	for more := true; more; more = e.Seal() {
-		if len(e.Sends) > 0 {
-			o.w.sender.Send(e.Sends, e.Pieces, env.sockets.dests, o)
-		}
-	}
-	env.sockets.mu.RUnlock()
-	for i := range e.Answers {
-		outcome := o.n.write(o.w.index, &gro.Item{Pieces: e.Answers[i : i+1]})
-		e.ReportAnswer(e.Answers[i], outcome)
-	}
-}
-
-// Report implements underlay.Reporter.
-func (o *tapReader) Report(s *forward.Send, frames, bytes int, outcome forward.DropReason) {
-	o.egress.Report(s, frames, bytes, outcome)
-	if outcome == forward.NotDropped {
-		o.n.fast.Tables.Sent(s.VTEP, o.epoch)
-	}
-}
-
-// retry processes the backlogged frames again. If last is set, unresolved frames are dropped.
-func (o *tapReader) retry(last bool) {
-	for left := o.egress.Waiting(); left > 0; left -= batchSize {
-		o.send(func() { o.egress.Retry(min(left, batchSize), o.w.env.now(), last) })
-	}
+	o.sender.submit(frames)
 }

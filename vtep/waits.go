@@ -45,12 +45,12 @@ func (w *worker) retry() {
 
 // retryAll retries all waiting frames. If last is set, those that still have to wait are dropped.
 func (w *worker) retryAll(last bool) {
+	for _, sender := range w.tapSenders {
+		sender.retry(last)
+	}
 	for _, s := range w.sources {
-		switch s := s.(type) {
-		case *tapReader:
-			s.retry(last)
-		case *socketReader:
-			s.retry(last)
+		if in, ok := s.(*socketReader); ok {
+			in.retry(last)
 		}
 	}
 }

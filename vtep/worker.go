@@ -81,6 +81,10 @@ type worker struct {
 	throttle *throttle.Throttle // nil = off
 	done     chan struct{}      // closed when run returns
 
+	tapSenders map[*network]*tapSender
+	collectors []*tapSender // those with collected frames
+	collected  []byte       // the bytes of those frames
+
 	mu      sync.Mutex
 	pending []func() error // run by the worker between rounds
 	stop    bool
@@ -108,6 +112,9 @@ func newWorker(env *workerEnv, index int) (*worker, error) {
 		backlog:  forward.NewBacklog(),
 		queue:    fq.Scheduler{NoSignals: !env.features.on(FeatureCoDel)},
 		done:     make(chan struct{}),
+
+		tapSenders: map[*network]*tapSender{},
+		collected:  make([]byte, 0, collectMemory),
 	}, nil
 }
 
@@ -239,6 +246,7 @@ func (w *worker) raisePriority() bool {
 // round reads from each ready descriptor, and then forwards one quantum of the queued packets.
 func (w *worker) round(ready []int) error {
 	w.moved, w.large, w.read, w.full = 0, 0, 0, false
+	defer w.sendCollected()
 	for _, fd := range ready {
 		if s := w.sources[fd]; s != nil { // otherwise removed by a pending function
 			if err := s.handle(); err != nil {
@@ -265,7 +273,10 @@ func (w *worker) count(bytes int) {
 }
 
 // flush forwards all queued packets.
-func (w *worker) flush() { w.queue.Flush(w.env.now()) }
+func (w *worker) flush() {
+	w.queue.Flush(w.env.now())
+	w.sendCollected()
+}
 
 // serve registers n with the worker, which then writes to the TAP and reads its share of the queues.
 func (w *worker) serve(n *network) error {
@@ -279,7 +290,10 @@ func (w *worker) serve(n *network) error {
 		if (p.first+i)%w.env.workers != w.index {
 			continue
 		}
-		if err := w.add(w.newTAPReader(n, q, class)); err != nil {
+		if w.tapSenders[n] == nil {
+			w.tapSenders[n] = w.newTAPSender(n)
+		}
+		if err := w.add(w.newTAPReader(w.tapSenders[n], q, class)); err != nil {
 			return err
 		}
 	}
@@ -335,9 +349,12 @@ func (w *worker) unplug(n *network) error {
 	for fd, s := range w.sources {
 		if o, ok := s.(*tapReader); ok && o.n == n {
 			o.drain()
-			o.retry(true)
 			errs = append(errs, w.remove(fd))
 		}
+	}
+	if sender := w.tapSenders[n]; sender != nil {
+		sender.retry(true)
+		delete(w.tapSenders, n)
 	}
 	return errors.Join(errs...)
 }

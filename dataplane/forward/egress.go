@@ -35,6 +35,8 @@ type Options struct {
 	Scratch     *Scratch   // per goroutine; if nil, the Egress allocates its own
 	Backlog     *Backlog   // per goroutine; if nil, frames never wait for table updates
 	Sealer      *Sealer    // per goroutine; needed only by the Egress of an encrypted network
+	// BatchTCP lets the small frames of several TCP connections share a send. It applies to encrypted networks only.
+	BatchTCP bool
 }
 
 // NewArena allocates the buffer for a batch's headers and train payloads. It is large, and there is one Egress per TAP
@@ -48,7 +50,8 @@ type Scratch struct {
 	sends   []Send
 	pieces  [][]byte
 	answers [][]byte
-	sealed  struct { // results after encryption
+	ports   *portChooser // nil until an Egress has Options.BatchTCP
+	sealed  struct {     // results after encryption
 		sends  []Send
 		pieces [][]byte
 	}
@@ -66,13 +69,13 @@ func NewScratch() *Scratch {
 // according to Offload. Offsets in Offload are relative to the VXLAN header.
 type Send struct {
 	VTEP        fdb.VTEPID
-	Bucket      int   // selects the source port; constant for a flow
+	Bucket      int   // selects the source port; constant while a flow has frames in flight
 	TOS         uint8 // outer traffic class: the ECN field of the inner packet (RFC 6040, section 4.1)
 	Size        int
 	First, End  int
 	PerDatagram int
 	Frames      int // datagrams, each with one frame
-	Bytes       int // total length of the frames
+	Bytes       int // total length of the frames, without the padding of Options.BatchTCP
 	Whole       bool
 	Sealed      bool // each datagram is mtu.SealLen bytes longer than a frame and its VXLAN header
 	Offload     header.VirtioNet
@@ -80,6 +83,7 @@ type Send struct {
 	total       int // total length of the datagrams
 	closed      bool
 	overlaps    bool // the plaintext pieces come from gso.Overlap
+	small       bool // the frames may be padded to Size
 }
 
 // Egress turns batches of frames from one network's TAP into sends. Sends, Pieces and Answers point into the batch and
@@ -110,9 +114,11 @@ type Egress struct {
 	answers int
 	in      struct{ frames, bytes int }
 	queue   queue[waiting]
-	seal    int       // encryption overhead per datagram in bytes; 0 if unencrypted
-	clear   clearText // sends awaiting encryption
-	keyless keyless   // members that have no key
+	seal    int          // encryption overhead per datagram in bytes; 0 if unencrypted
+	clear   clearText    // sends awaiting encryption
+	keyless keyless      // members that have no key
+	ports   *portChooser // nil without Options.BatchTCP
+	alone   bool         // the batch has only one frame
 }
 
 // NewEgress returns an Egress for one worker of n.
@@ -129,12 +135,19 @@ func NewEgress(t *Tables, n *Network, s *Samples, opt Options) *Egress {
 	if n.Sealed {
 		e.seal = mtu.SealLen
 	}
+	if n.Sealed && opt.BatchTCP {
+		if opt.Scratch.ports == nil {
+			opt.Scratch.ports = new(portChooser)
+		}
+		e.ports = opt.Scratch.ports
+	}
 	return e
 }
 
 // Process makes the forwarding decision for each frame in the batch. now is in nanoseconds on the caller's clock.
 func (e *Egress) Process(batch []frame.Frame, now int64) {
 	e.begin(now)
+	e.alone = len(batch) == 1
 	for i := range batch {
 		e.one(&batch[i])
 	}
@@ -160,7 +173,10 @@ func (e *Egress) begin(now int64) {
 	e.view, e.now = e.tables.view.Load(), now
 	e.created, e.answers = 0, 0
 	e.in.frames, e.in.bytes = 0, 0
-	e.clear.left = 0
+	e.clear.left, e.alone = 0, false
+	if e.ports != nil {
+		e.ports.shared = e.ports.shared[:0]
+	}
 }
 
 // end adds the batch to the counters.
@@ -176,6 +192,9 @@ func (e *Egress) end() {
 	if e.repairs != (repairs{}) {
 		e.repairs.count(c)
 		e.repairs = repairs{}
+	}
+	if e.ports != nil {
+		e.mergeSmall()
 	}
 	m := e.opt.Scratch
 	m.sends, m.pieces, m.answers = e.Sends, e.Pieces, e.Answers // keep the slices, which may have grown
@@ -282,7 +301,10 @@ func (e *Egress) unicast(f *frame.Frame, size int, s *Send) {
 			return
 		}
 	}
-	e.clamp(b, e.net.room(&e.view.vteps[s.VTEP]))
+	room := e.net.room(&e.view.vteps[s.VTEP])
+	e.clamp(b, room)
+	s.small = e.ports != nil && size == 0 && len(b) <= room && paddable(b, &e.p)
+	e.choosePort(b, s)
 	e.created += e.send(f, size, *s) - s.Frames
 }
 
@@ -372,6 +394,7 @@ func (e *Egress) flood(f *frame.Frame, size int, s Send) {
 	if e.p.TCPFlags&header.TCPSyn != 0 {
 		e.clamp(f.Bytes(), e.narrowest(flood))
 	}
+	e.choosePort(f.Bytes(), &s)
 	copies := 0
 	for _, s.VTEP = range flood {
 		if e.reaches(s.VTEP) {
@@ -501,7 +524,7 @@ func (e *Egress) sendPlain(buf []byte, s Send) int {
 // destination, and only the last datagram may be shorter. Merging only with the previous send preserves order. seal is
 // the encryption overhead per datagram.
 func (l *Send) join(s *Send, maxSegments, seal int) bool {
-	open := !l.closed && !l.Whole && l.PerDatagram == 1
+	open := !l.closed && !l.Whole && !l.small && l.PerDatagram == 1
 	sameHeaders := l.VTEP == s.VTEP && l.Bucket == s.Bucket && l.TOS == s.TOS
 	hasRoom := l.Frames != maxSegments && l.total+s.Size+(l.Frames+1)*seal <= maxSend
 	if !open || !sameHeaders || !hasRoom || s.Size > l.Size {

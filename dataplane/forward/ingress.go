@@ -270,6 +270,9 @@ func (in *Ingress) datagram(b []byte, size int) {
 	}
 	f := b[header.VXLANLen:]
 	fault := in.p.Parse(f)
+	if fault == frame.Sound && o.net.Sealed && isPadded(f, &in.p) {
+		b, f = b[:header.VXLANLen+in.p.End], f[:in.p.End] // counters and captures show what the station sent
+	}
 	frames, bytes, stride := 1, len(f), size
 	if fault == frame.Sound {
 		size = superSize(f, &in.p, size, o.net)
@@ -294,6 +297,9 @@ func (in *Ingress) datagram(b []byte, size int) {
 	}
 	if in.p.TCPFlags&header.TCPSyn != 0 {
 		in.clamp(o.net, f, sum)
+	}
+	if o.net.Sealed {
+		in.noteAck(o.net, f)
 	}
 	in.deliver(o, b, size, sum)
 }

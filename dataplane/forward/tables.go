@@ -27,11 +27,12 @@ type Tables struct {
 	mu      sync.Mutex // serialises writers
 	view    atomic.Pointer[view]
 	changed func()
+	acks    *ackTable
 }
 
 // NewTables returns empty tables.
 func NewTables() *Tables {
-	t := new(Tables)
+	t := &Tables{acks: new(ackTable)}
 	t.view.Store(&view{networks: map[addr.VNI]*Network{}, byAddr: map[netip.Addr]fdb.VTEPID{}})
 	return t
 }

@@ -145,6 +145,7 @@ func (s *Sender) add(snd *forward.Send, pieces [][]byte, dest []Destination, to 
 		s.message(snd, d, parts, snd.Frames, snd.Bytes, to)
 		return
 	}
+	unreported := snd.Bytes
 	for len(parts) > 0 {
 		one := parts[:snd.PerDatagram]
 		parts = parts[snd.PerDatagram:]
@@ -155,6 +156,8 @@ func (s *Sender) add(snd *forward.Send, pieces [][]byte, dest []Destination, to 
 		for _, p := range one {
 			bytes += len(p)
 		}
+		bytes = min(bytes, unreported) // padding does not count
+		unreported -= bytes
 		s.message(snd, d, one, 1, bytes, to)
 	}
 }
