@@ -482,7 +482,8 @@ func (in *Ingress) sink(vni addr.VNI) *sink {
 
 func (in *Ingress) drop(n *Network, reason DropReason, frames int, b []byte) {
 	n.Counters.Drops.Add(reason, frames, in.now)
-	in.samples.Add(Sample{Time: in.now, Network: n.Name, Reason: reason, Outer: true, Sealed: n.Sealed || in.sealed.key != nil, Peer: in.from}, b)
+	sealed := n.Sealed || in.sealed.key != nil
+	in.samples.Add(Sample{Time: in.now, Network: n.Name, Reason: reason, Outer: true, Sealed: sealed, Peer: in.from}, b)
 }
 
 func (in *Ingress) dropOuter(reason DropReason, frames int, b []byte) {

@@ -254,7 +254,8 @@ func (n *Network) unanswered(b []byte, p *frame.Parsed) DropReason {
 			return NotDropped
 		}
 		target, unspecified, taken = a.TargetIP(), a.SenderIP().IsUnspecified(), ARPSpoofed
-	case p.L3 == frame.IPv6 && p.Proto == header.ProtoICMPv6 && p.L4Off != 0 && header.ICMPv6(b[p.L4Off:]).Type() == header.ICMPv6NeighborSol:
+	case p.L3 == frame.IPv6 && p.Proto == header.ProtoICMPv6 && p.L4Off != 0 &&
+		header.ICMPv6(b[p.L4Off:]).Type() == header.ICMPv6NeighborSol:
 		target = header.NDNeighbor(b[p.L4Off:p.End]).Target()
 		unspecified, taken = header.IPv6(b[p.L3Off:]).Src().IsUnspecified(), NDSpoofed
 	default:

@@ -89,7 +89,9 @@ func (b *Builder) tag(t layers.EthernetType, id uint16, edit []func(*layers.Dot1
 }
 
 // ARP adds an ARP packet for IPv4 on Ethernet.
-func (b *Builder) ARP(op uint16, senderMAC addr.MAC, sender netip.Addr, targetMAC addr.MAC, target netip.Addr, edit ...func(*layers.ARP)) *Builder {
+func (b *Builder) ARP(
+	op uint16, senderMAC addr.MAC, sender netip.Addr, targetMAC addr.MAC, target netip.Addr, edit ...func(*layers.ARP),
+) *Builder {
 	l := &layers.ARP{
 		AddrType: layers.LinkTypeEthernet, Protocol: layers.EthernetTypeIPv4,
 		HwAddressSize: 6, ProtAddressSize: 4, Operation: op,

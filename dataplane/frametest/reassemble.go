@@ -39,7 +39,12 @@ func Reassemble(fragments [][]byte) ([]byte, error) {
 		switch {
 		case offset != next:
 			return nil, fmt.Errorf("frametest: fragment %d begins at %d, want %d", i, offset, next)
-		case !bytes.Equal(f[:l3], out[:l3]), at != l3, !bytes.Equal(ip[4:6], first[4:6]), ip[1] != first[1], !bytes.Equal(ip[8:10], first[8:10]), !bytes.Equal(ip[12:20], first[12:20]):
+		case !bytes.Equal(f[:l3], out[:l3]),
+			at != l3,
+			!bytes.Equal(ip[4:6], first[4:6]),
+			ip[1] != first[1],
+			!bytes.Equal(ip[8:10], first[8:10]),
+			!bytes.Equal(ip[12:20], first[12:20]):
 			return nil, fmt.Errorf("frametest: fragment %d is of another packet: % x", i, f[:at+20])
 		case binary.BigEndian.Uint16(ip[6:])&0x2000 == 0 && i < len(fragments)-1:
 			return nil, fmt.Errorf("frametest: fragment %d of %d claims to be the last", i, len(fragments))

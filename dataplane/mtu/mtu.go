@@ -122,12 +122,14 @@ func Terms(outer Family, vlanTags int) []Term {
 // to check for IPv6.
 func OverlayOf(path PathMTU, outer Family) (OverlayMTU, error) {
 	if outer != IPv4 && outer != IPv6 {
-		return 0, fmt.Errorf("overlay MTU for a path of %d bytes: the outer address family is neither IPv4 nor IPv6: give the VTEP a valid address", path)
+		return 0, fmt.Errorf("overlay MTU for a path of %d bytes: the outer address family is neither IPv4 nor IPv6: "+
+			"give the VTEP a valid address", path)
 	}
 	overhead := Overhead(outer, 0)
 	m := OverlayMTU(min(int(path), header.MaxIPPacket) - overhead)
 	if m < MinIPv4 {
-		return 0, fmt.Errorf("overlay MTU for a path of %d bytes over %v: %d bytes of encapsulation leave less than the %d that IP needs: raise the MTU of the underlay to at least %d",
+		return 0, fmt.Errorf("overlay MTU for a path of %d bytes over %v: %d bytes of encapsulation leave less than the %d that IP needs: "+
+			"raise the MTU of the underlay to at least %d",
 			path, outer, overhead, MinIPv4, int(MinIPv4)+overhead)
 	}
 	return m, nil

@@ -32,7 +32,8 @@ func NewKeys(secrets [][]byte) (Keys, error) {
 	var k Keys
 	for i, s := range secrets {
 		if len(s) != KeyLen {
-			return Keys{}, fmt.Errorf("key %d of %d for path probes has %d bytes and not %d: derive each from a secret of the cluster", i+1, len(secrets), len(s), KeyLen)
+			return Keys{}, fmt.Errorf("key %d of %d for path probes has %d bytes and not %d: derive each from a secret of the cluster",
+				i+1, len(secrets), len(s), KeyLen)
 		}
 		k.keys = append(k.keys, newKey([KeyLen]byte(s)))
 	}

@@ -139,7 +139,10 @@ func (k Keys) Parse(datagram []byte) (Message, error) {
 	}
 	t := Type(datagram[offType])
 	fixed := t == Ack || t == Trains || t == Rekey || t == Withdrawal
-	if t < Probe || t > Withdrawal || datagram[offReserved] != 0 || fixed && len(datagram) != Len || shape != ShapePlain && t != Test && t != Answer {
+	unknown := t < Probe || t > Withdrawal
+	wrongLength := fixed && len(datagram) != Len
+	wrongShape := shape != ShapePlain && t != Test && t != Answer
+	if unknown || wrongLength || wrongShape || datagram[offReserved] != 0 {
 		return Message{}, ErrType
 	}
 	key, ok := k.receiveKey([keyIDLen]byte(datagram[offKey:]))

@@ -47,7 +47,8 @@ func (k Key) GoString() string { return k.String() }
 // same names.
 func Derive(index uint32, fromSender, fromReceiver []byte, sender, receiver string) (Key, error) {
 	if len(fromSender) != RandomLen || len(fromReceiver) != RandomLen {
-		return Key{}, fmt.Errorf("deriving a key: got %d and %d random bytes, want %d of each side", len(fromSender), len(fromReceiver), RandomLen)
+		return Key{}, fmt.Errorf("deriving a key: got %d and %d random bytes, want %d of each side",
+			len(fromSender), len(fromReceiver), RandomLen)
 	}
 	info := binary.BigEndian.AppendUint32([]byte("overlayd seal 1"), index)
 	for _, name := range []string{sender, receiver} {

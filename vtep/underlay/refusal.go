@@ -32,7 +32,8 @@ func (e *Endpoint) refusalOf(peer netip.Addr) *refusal {
 func (e *Endpoint) refuse(r *refusal) {
 	r.now.Store(true)
 	if r.logged.CompareAndSwap(false, true) {
-		e.log.Warn("no UDP segmentation offload towards this peer, so throughput is lower: IPsec covers it, or checksum offload is off at the device",
+		e.log.Warn(
+			"no UDP segmentation offload towards this peer, so throughput is lower: IPsec covers it, or checksum offload is off at the device",
 			"peer", r.peer, "address", e.Local, "error", unix.EIO)
 	}
 }
