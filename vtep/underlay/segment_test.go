@@ -147,3 +147,20 @@ func TestGather(t *testing.T) {
 		}
 	}
 }
+
+// A padded send reports the bytes of its frames, even if its datagrams leave one by one.
+func TestPaddingIsNotReported(t *testing.T) {
+	c := all(here4)
+	c.GSO = false
+	h := newHosts(t)
+	a := h.openAt(t, here, c)
+	h.openAt(t, there, all(there4))
+	var x traffic
+	x.add(0, 0, 0, 1, 200, 200, 200)
+	x.sends[0].Bytes = 192 + 66 + 66
+	r := x.send(NewSender(), destinations(a, there4))
+	r.want(t, map[forward.DropReason]int{forward.NotDropped: 3})
+	if got := r.bytes[forward.NotDropped]; got != x.sends[0].Bytes {
+		t.Errorf("reported %d bytes, want %d", got, x.sends[0].Bytes)
+	}
+}
