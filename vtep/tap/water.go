@@ -51,7 +51,8 @@ func openWater(c Config, inherited []int) (*Device, error) {
 	}
 	file, ok := dev.ReadWriteCloser.(*os.File)
 	if !ok {
-		return nil, errors.Join(fmt.Errorf("opening TAP %s: water returned a %T, which cannot be polled", c.Name, dev.ReadWriteCloser), dev.Close())
+		err := fmt.Errorf("opening TAP %s: water returned a %T, which cannot be polled", c.Name, dev.ReadWriteCloser)
+		return nil, errors.Join(err, dev.Close())
 	}
 	q := &waterQueue{
 		dev: dev,
