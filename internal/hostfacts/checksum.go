@@ -4,12 +4,14 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/overlayd/overlayd/internal/procfile"
 )
 
 // corruptedDatagrams returns how many UDP datagrams this host has dropped for their checksum.
 func corruptedDatagrams() (sum uint64) {
 	column := 0 // snmp has a line of names and a line of numbers for UDP; snmp6 has a line for each counter
-	for line := range strings.Lines(readText("/proc/thread-self/net/snmp") + readText("/proc/thread-self/net/snmp6")) {
+	for line := range strings.Lines(procfile.Read("/proc/thread-self/net/snmp") + procfile.Read("/proc/thread-self/net/snmp6")) {
 		switch f := strings.Fields(line); {
 		case len(f) == 2 && f[0] == "Udp6InCsumErrors":
 			sum += number(f[1])

@@ -8,6 +8,7 @@ import (
 
 	"github.com/overlayd/overlayd/internal/ctflow"
 	"github.com/overlayd/overlayd/internal/fix"
+	"github.com/overlayd/overlayd/internal/procfile"
 )
 
 // Tracking is the state of the conntrack table in the host's namespace.
@@ -27,8 +28,8 @@ const (
 
 // ReadTracking returns the current state, without Predictable. It is zero if conntrack is not loaded.
 func ReadTracking() Tracking {
-	entries, limit := number(readText(entriesFile)), number(readText(limitFile))
-	sums := parseCounts(readText(countsFile))
+	entries, limit := number(procfile.Read(entriesFile)), number(procfile.Read(limitFile))
+	sums := parseCounts(procfile.Read(countsFile))
 	if len(sums) == 0 && limit > 0 { // a kernel without CONFIG_NF_CONNTRACK_PROCFS
 		counts, _ := ctflow.Counts()
 		sums = map[string]uint64{

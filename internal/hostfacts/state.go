@@ -2,7 +2,6 @@ package hostfacts
 
 import (
 	"io/fs"
-	"os"
 	"slices"
 )
 
@@ -72,10 +71,4 @@ func (s *State) Problems(root fs.FS) []Finding {
 	all, order := slices.Concat(s.duplicate(), s.checksum(), s.conntrack(root), s.neighbors(root)), Checks()
 	slices.SortStableFunc(all, func(a, b Finding) int { return slices.Index(order, a.Check) - slices.Index(order, b.Check) })
 	return all
-}
-
-// readText returns "" for a file that this kernel does not have.
-func readText(file string) string {
-	b, _ := os.ReadFile(file)
-	return string(b)
 }

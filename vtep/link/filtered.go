@@ -7,17 +7,15 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/overlayd/overlayd/internal/procfile"
 )
 
 // FilteredBySource returns the number of packets that rp_filter has dropped in this process's network namespace
 // (IPReversePathFilter), or 0 if the counter is unavailable.
 func FilteredBySource() uint64 {
-	b, err := os.ReadFile("/proc/net/netstat")
-	if err != nil {
-		return 0
-	}
 	var names []string
-	for line := range strings.Lines(string(b)) { // a line of names, and then one of values
+	for line := range strings.Lines(procfile.Read("/proc/net/netstat")) { // a line of names, and then one of values
 		f := strings.Fields(line)
 		if len(f) == 0 || f[0] != "TcpExt:" {
 			continue

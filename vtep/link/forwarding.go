@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/overlayd/overlayd/internal/procfile"
 )
 
 // borrowed is the value of a forwarding sysctl that is on only for overlayd's containers. Any non-zero value enables
@@ -32,8 +34,7 @@ func forwardingOf(six bool) (all, conf string) {
 
 // sysctl returns the value of a sysctl, or "" if it does not exist.
 func sysctl(name string) string {
-	value, _ := os.ReadFile("/proc/sys/" + name) // such as in a kernel without IPv6
-	return strings.TrimSpace(string(value))
+	return strings.TrimSpace(procfile.Read("/proc/sys/" + name))
 }
 
 // BorrowForwarding turns on IP forwarding for one family on a host that is not meant to be a router, and reports
