@@ -3,5 +3,5 @@
 // of interfaces that such datagrams must not leave.
 //
 // The functions act in the network namespace of the calling thread, and are safe for concurrent use. There is no state, and
-// there are no goroutines. The package imports nothing of this module. Linux only.
+// there are no goroutines. The package imports only nldump and rtnl of this module. Linux only.
 package route

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/internal/nldump"
+	"github.com/overlayd/overlayd/internal/rtnl"
 )
 
 const (
@@ -40,18 +41,18 @@ type Hop struct {
 }
 
 // Match returns the index of the interface by which a Flow leaves, and the route that it matches. It ignores SteeringTable.
-func Match(f Flow) (index int, key Key, err error) {
-	index, key, err = match(f, 0)
+func Match(c *rtnl.Conn, f Flow) (index int, key Key, err error) {
+	index, key, err = match(c, f, 0)
 	if key.Table != SteeringTable {
 		return index, key, err
 	}
 	f.mark = UnsteeredMark
-	return match(f, 0)
+	return match(c, f, 0)
 }
 
 // match asks for a route by the interface with the index device, or by any if that is 0.
-func match(f Flow, device int) (index int, key Key, err error) {
-	r, err := ask(f, device, 0)
+func match(c *rtnl.Conn, f Flow, device int) (index int, key Key, err error) {
+	r, err := ask(c, f, device, 0)
 	if err != nil {
 		return 0, key, err
 	}
@@ -59,7 +60,7 @@ func match(f Flow, device int) (index int, key Key, err error) {
 	if f.Dst.Is4() {
 		flags |= unix.RTM_F_LOOKUP_TABLE // IPv6 always reports the table
 	}
-	reply, err := query(f, device, flags)
+	reply, err := query(c, f, device, flags)
 	if err != nil {
 		return 0, key, err
 	}

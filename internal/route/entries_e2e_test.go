@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/internal/rtnl"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
@@ -50,7 +51,10 @@ route add 2001:db8::/32 dev eth1
 		{Src: netip.MustParseAddr("192.0.2.1"), Dst: netip.MustParseAddr("198.51.100.7")}: "10 {0.0.0.0/0 5} <nil>",
 		{Dst: netip.MustParseAddr("2001:db8::7")}:                                         "11 {2001:db8::/32 254} <nil>",
 	} {
-		if got := fmt.Sprint(route.Match(flow)); got != want {
+		var c rtnl.Conn
+		got := fmt.Sprint(route.Match(&c, flow))
+		c.Close()
+		if got != want {
 			t.Errorf("%+v matches %s, want %s", flow, got, want)
 		}
 	}

@@ -13,6 +13,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/rtnl"
 )
 
 // Flow describes the packets to look up.
@@ -90,7 +92,9 @@ func lookup(f Flow) (Route, error) {
 		}
 		device = l.Attrs().Index
 	}
-	r, err := ask(f, device, 0)
+	c := new(rtnl.Conn)
+	defer c.Close()
+	r, err := ask(c, f, device, 0)
 	if err != nil {
 		return Route{}, err
 	}
@@ -106,7 +110,7 @@ func lookup(f Flow) (Route, error) {
 	r.MTU = l.Attrs().MTU
 	if limited {
 		// The FIB entry excludes learned MTUs. If the kernel does not support this query, assume no limit.
-		if entry, err := ask(f, device, unix.RTM_F_FIB_MATCH); err == nil && entry.MTU > 0 {
+		if entry, err := ask(c, f, device, unix.RTM_F_FIB_MATCH); err == nil && entry.MTU > 0 {
 			r.MTU = min(r.MTU, entry.MTU)
 		}
 	}
@@ -114,7 +118,7 @@ func lookup(f Flow) (Route, error) {
 }
 
 // query sends one route query and returns the reply. Package netlink cannot query by protocol and port.
-func query(f Flow, device int, flags uint32) ([]byte, error) {
+func query(c *rtnl.Conn, f Flow, device int, flags uint32) ([]byte, error) {
 	msg := &nl.RtMsg{RtMsg: unix.RtMsg{Family: unix.AF_INET6, Dst_len: uint8(f.Dst.BitLen()), Src_len: uint8(f.Src.BitLen()), Flags: flags}}
 	if f.Dst.Is4() {
 		msg.Family = unix.AF_INET
@@ -135,16 +139,16 @@ func query(f Flow, device int, flags uint32) ([]byte, error) {
 	if device != 0 {
 		req.AddData(nl.NewRtAttr(unix.RTA_OIF, nl.Uint32Attr(uint32(device))))
 	}
-	replies, err := req.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWROUTE)
-	if err != nil || len(replies) == 0 {
+	reply, err := c.Get(req)
+	if err != nil || len(reply) == 0 {
 		return nil, cmp.Or[error](err, unix.ENETUNREACH)
 	}
-	return replies[0], nil
+	return reply, nil
 }
 
 // ask parses the reply to a query. The result has no Device, and an MTU only if the route has one.
-func ask(f Flow, device int, flags uint32) (r Route, err error) {
-	reply, err := query(f, device, flags)
+func ask(c *rtnl.Conn, f Flow, device int, flags uint32) (r Route, err error) {
+	reply, err := query(c, f, device, flags)
 	if err != nil {
 		return r, err
 	}

@@ -7,6 +7,8 @@ import (
 	"net/netip"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/rtnl"
 )
 
 const (
@@ -35,17 +37,19 @@ type Alternative struct {
 // By returns the route that a Flow would take if only the interface with this index had routes. It ignores SteeringTable. ok is false
 // if there is no such route, or if a copy of it would lack its encapsulation.
 func By(f Flow, index int) (_ Alternative, ok bool) {
+	c := new(rtnl.Conn)
+	defer c.Close()
 	f.mark = UnsteeredMark
-	got, key, err := match(f, index)
+	got, key, err := match(c, f, index)
 	if err == nil && got != index { // IPv6 insists on the interface only without a source
 		f.Src = netip.Addr{}
-		got, key, err = match(f, index)
+		got, key, err = match(c, f, index)
 	}
 	if err != nil || got != index {
 		return Alternative{}, false
 	}
-	sent, sentErr := query(f, index, 0)
-	entry, entryErr := query(f, index, unix.RTM_F_FIB_MATCH)
+	sent, sentErr := query(c, f, index, 0)
+	entry, entryErr := query(c, f, index, unix.RTM_F_FIB_MATCH)
 	if sentErr != nil || entryErr != nil {
 		return Alternative{}, false
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/internal/nldump"
 	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/internal/rtnl"
 )
 
 // link identifies an interface across renames and reboots.
@@ -122,9 +123,11 @@ func inspect(port uint16, use func(*host)) (failed error) {
 			assigned[a.LinkIndex] = append(assigned[a.LinkIndex], netip.PrefixFrom(ip, bits))
 		}
 	}
+	var conn rtnl.Conn
+	defer conn.Close()
 	h := &host{
 		match: func(src, dst netip.Addr) (int, route.Key) {
-			index, to, err := route.Match(route.Flow{Src: src, Dst: dst, Port: port})
+			index, to, err := route.Match(&conn, route.Flow{Src: src, Dst: dst, Port: port})
 			if err != nil {
 				return 0, route.Key{}
 			}

@@ -1,0 +1,95 @@
+package rtnl
+
+import (
+	"bytes"
+	"encoding/binary"
+	"sync"
+	"syscall"
+
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
+)
+
+// Conn is a socket for a series of queries. The first query opens it, in the network namespace of the calling thread.
+type Conn struct {
+	fd   int
+	open bool
+}
+
+// datagram has room for the largest part of a dump.
+type datagram [32 << 10]byte
+
+var datagrams = sync.Pool{New: func() any { return new(datagram) }}
+
+// Close closes the socket.
+func (c *Conn) Close() {
+	if c.open {
+		unix.Close(c.fd)
+		c.open = false
+	}
+}
+
+// Get returns the answer to a request for one object, without the netlink header. A refusal is a unix.Errno.
+func (c *Conn) Get(req *nl.NetlinkRequest) (answer []byte, err error) {
+	err = c.Each(req, func(message []byte) { answer = bytes.Clone(message) })
+	return answer, err
+}
+
+// Each calls f for each message that answers a request without NLM_F_ACK. f must not keep its argument. Each does not report that a
+// change has interrupted a dump.
+func (c *Conn) Each(req *nl.NetlinkRequest, f func(message []byte)) error {
+	if !c.open {
+		fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_ROUTE)
+		if err != nil {
+			return err
+		}
+		c.fd, c.open = fd, true
+	}
+	if _, err := unix.Write(c.fd, req.Serialize()); err != nil {
+		return err
+	}
+	err := c.receive(f)
+	if err != nil {
+		c.Close() // the next query must not get the rest of this answer
+	}
+	return err
+}
+
+// receive never waits. The kernel queues its answer within the write, and the next part of a dump within each read.
+func (c *Conn) receive(f func(message []byte)) error {
+	buf := datagrams.Get().(*datagram)
+	defer datagrams.Put(buf)
+	for {
+		n, from, err := unix.Recvfrom(c.fd, buf[:], 0)
+		if err != nil {
+			return err
+		}
+		if sender, ok := from.(*unix.SockaddrNetlink); !ok || sender.Pid != nl.PidKernel {
+			continue
+		}
+		messages, err := syscall.ParseNetlinkMessage(buf[:n])
+		if err != nil {
+			return err
+		}
+		for _, m := range messages {
+			if m.Header.Type == unix.NLMSG_ERROR || m.Header.Type == unix.NLMSG_DONE {
+				return errorOf(m.Data)
+			}
+			f(m.Data)
+			if m.Header.Flags&unix.NLM_F_MULTI == 0 {
+				return nil
+			}
+		}
+	}
+}
+
+// errorOf decodes the message that ends an answer.
+func errorOf(data []byte) error {
+	if len(data) < 4 {
+		return nil
+	}
+	if code := int32(binary.NativeEndian.Uint32(data)); code < 0 {
+		return unix.Errno(-code)
+	}
+	return nil
+}
