@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/procfile"
 )
 
 // Docker mounts the namespaces of its containers and networks on files. An engine with a mount namespace of its own, such as the
@@ -19,8 +21,8 @@ var lastEngine atomic.Int64
 // isEngine requires the network namespace of this process, because an engine in a container has another host.
 func isEngine(pid int) bool {
 	folder := "/proc/" + strconv.Itoa(pid)
-	name, _ := os.ReadFile(folder + "/comm") // empty if the process has exited
-	return string(name) == "dockerd\n" && belongsToRoot(folder) && Inode(folder+"/ns/net") == Inode("/proc/self/ns/net")
+	name := procfile.Read(folder + "/comm") // empty if the process has exited
+	return name == "dockerd\n" && belongsToRoot(folder) && Inode(folder+"/ns/net") == Inode("/proc/self/ns/net")
 }
 
 // belongsToRoot matters because any user can give a process that name, and mounts of its own.

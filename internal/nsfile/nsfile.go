@@ -1,6 +1,7 @@
 package nsfile
 
 import (
+	"encoding/binary"
 	"iter"
 	"os"
 	"path/filepath"
@@ -8,7 +9,11 @@ import (
 	"strings"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/procfile"
+	"github.com/overlayd/overlayd/internal/rtnl"
 )
 
 // File is a way to open a network namespace. A namespace may have many.
@@ -44,8 +49,7 @@ func Mounted() iter.Seq[File] {
 
 // yieldMounts lists the namespaces that a process sees. process is its folder in /proc, and root leads to its files.
 func yieldMounts(process, root string, yield func(File) bool) (more bool) {
-	mounts, _ := os.ReadFile(process + "/mountinfo")
-	for line := range strings.Lines(string(mounts)) {
+	for line := range strings.Lines(procfile.Read(process + "/mountinfo")) {
 		if path, ok := mountPoint(line); ok && !yieldMount(root+path, yield) {
 			return false
 		}
@@ -100,23 +104,52 @@ func Inode(path string) uint64 {
 const NoID = -1
 
 // ID returns the ID that the calling thread's namespace has for another. `ip link` shows it as link-netnsid.
-func ID(path string) int { return id(path, false) }
+func ID(path string) int { return IDs([]File{{Path: path}})[0] }
+
+// IDs returns the ID of each file.
+func IDs(files []File) []int {
+	var c rtnl.Conn
+	defer c.Close()
+	ids := make([]int, len(files))
+	for i, f := range files {
+		ids[i] = id(&c, f.Path, false)
+	}
+	return ids
+}
 
 // AssignID is ID, but lets the kernel choose one if necessary, as it does when a veth leads to the namespace.
-func AssignID(path string) int { return id(path, true) }
+func AssignID(path string) int {
+	var c rtnl.Conn
+	defer c.Close()
+	return id(&c, path, true)
+}
 
-func id(path string, assign bool) int {
+func id(c *rtnl.Conn, path string, assign bool) int {
 	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return NoID
 	}
 	defer unix.Close(fd)
-	if assign {
-		_ = netlink.SetNetNsIdByFd(fd, NoID) // it may have one
+	if id := queryID(c, fd); id != NoID || !assign {
+		return id
 	}
-	id, err := netlink.GetNetNsIdByFd(fd)
-	if err != nil {
+	_ = netlink.SetNetNsIdByFd(fd, NoID) // it may have one by now
+	return queryID(c, fd)
+}
+
+func queryID(c *rtnl.Conn, fd int) int {
+	req, header := nl.NewNetlinkRequest(unix.RTM_GETNSID, 0), nl.NewRtGenMsg()
+	req.AddData(header)
+	req.AddData(nl.NewRtAttr(unix.NETNSA_FD, nl.Uint32Attr(uint32(fd))))
+	answer, err := c.Get(req)
+	if err != nil || len(answer) < header.Len() {
 		return NoID
 	}
-	return id
+	attrs, _ := nl.ParseRouteAttr(answer[header.Len():])
+	for _, a := range attrs {
+		if a.Attr.Type == unix.NETNSA_NSID {
+			return int(int32(binary.NativeEndian.Uint32(a.Value)))
+		}
+	}
+	return NoID
 }

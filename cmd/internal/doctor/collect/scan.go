@@ -47,7 +47,9 @@ func Scan(o Options) (host *facts.Namespace, inner []*facts.Namespace, err error
 	s.identifyFiles()
 	s.followHostVeths(hostDevices)
 	s.followBridgePorts()
-	s.identifyFiles() // listing the devices has assigned more IDs
+	if s.lacksFile() {
+		s.identifyFiles() // listing the devices has assigned more IDs
+	}
 
 	for i, d := range hostDevices {
 		if d.Kind == "veth" {
@@ -131,11 +133,25 @@ func (s *scanner) visitOverlays() {
 
 // identifyFiles moves each file whose namespace has an ID by now from s.unidentified to s.files.
 func (s *scanner) identifyFiles() {
-	s.unidentified = slices.DeleteFunc(s.unidentified, func(f nsfile.File) bool {
-		id := nsfile.ID(f.Path)
-		s.files[id] = f
-		return id != here
-	})
+	files := s.unidentified
+	s.unidentified = nil
+	for i, id := range nsfile.IDs(files) {
+		if id == nsfile.NoID {
+			s.unidentified = append(s.unidentified, files[i])
+		} else {
+			s.files[id] = files[i]
+		}
+	}
+}
+
+// lacksFile reports whether the file of a visited namespace is unknown.
+func (s *scanner) lacksFile() bool {
+	for id := range s.visited {
+		if s.files[id].Path == "" {
+			return true
+		}
+	}
+	return false
 }
 
 // followHostVeths visits the namespaces behind the host's veths, except those that belong to the network between hosts.

@@ -1,12 +1,11 @@
 package evidence
 
 import (
-	"bytes"
-	"os"
 	"strconv"
 	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
+	"github.com/overlayd/overlayd/internal/procfile"
 )
 
 // procNet is not /proc/net, which shows the namespace of the process's first thread.
@@ -39,20 +38,9 @@ var protocolCounters = map[string][]string{
 	"TcpExtTCPMD5NotFound": nil, "TcpExtTCPMD5Unexpected": nil, "TcpExtTCPMD5Failure": nil, "TcpExtTCPMinTTLDrop": nil,
 }
 
-// reader reads the namespace of the calling thread. It reuses its buffers.
+// reader reads the namespace of the calling thread. It reuses its map.
 type reader struct {
-	buffer bytes.Buffer
 	values map[string]uint64
-}
-
-// file returns nothing for a file that the kernel lacks. The result is valid until the next call.
-func (r *reader) file(path string) string {
-	r.buffer.Reset()
-	if f, err := os.Open(path); err == nil {
-		_, _ = r.buffer.ReadFrom(f)
-		f.Close()
-	}
-	return r.buffer.String()
 }
 
 // read leaves out what it cannot read. The host's reading includes the counters of the machine.
@@ -62,10 +50,10 @@ func (r *reader) read(host bool) reading {
 		r.values = map[string]uint64{}
 	}
 	v, out := r.values, reading{}
-	parseRows(r.file(procNet+"snmp"), v)
-	parseRows(r.file(procNet+"netstat"), v)
-	parsePairs(r.file(procNet+"snmp6"), v)
-	parsePairs(r.file(procNet+"xfrm_stat"), v)
+	parseRows(procfile.Read(procNet+"snmp"), v)
+	parseRows(procfile.Read(procNet+"netstat"), v)
+	parsePairs(procfile.Read(procNet+"snmp6"), v)
+	parsePairs(procfile.Read(procNet+"xfrm_stat"), v)
 	for name, count := range v {
 		if strings.HasPrefix(name, "Xfrm") {
 			out[facts.Counter{Name: strings.Clone(name)}] = facts.Share{Count: count}
@@ -78,9 +66,9 @@ func (r *reader) read(host bool) reading {
 		}
 		out.set(facts.Counter{Name: name}, share)
 	}
-	r.readConntrack(out)
+	readConntrack(out)
 	if host {
-		if sums := sumColumns(r.file(procNet + "softnet_stat")); len(sums) > 1 {
+		if sums := sumColumns(procfile.Read(procNet + "softnet_stat")); len(sums) > 1 {
 			out.set(facts.Counter{Name: facts.BacklogDrops}, facts.Share{Count: sums[1], Of: sums[0] + sums[1]})
 		}
 	}
@@ -92,8 +80,8 @@ func (r *reader) read(host bool) reading {
 }
 
 // readConntrack adds the counters of conntrack. Their file has a header, and a row for each CPU.
-func (r *reader) readConntrack(out reading) {
-	header, rows, ok := strings.Cut(r.file(procNet+"stat/nf_conntrack"), "\n")
+func readConntrack(out reading) {
+	header, rows, ok := strings.Cut(procfile.Read(procNet+"stat/nf_conntrack"), "\n")
 	if !ok {
 		return
 	}

@@ -8,13 +8,19 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
+	"github.com/overlayd/overlayd/internal/rtnl"
 )
 
-// dump calls each for the messages that answer a request. A failure ends the list.
-func dump(protocol, kind int, request []byte, each func(message []byte)) {
+func dumpRequest(kind int, data []byte) *nl.NetlinkRequest {
 	r := nl.NewNetlinkRequest(kind, unix.NLM_F_DUMP)
-	r.AddRawData(request)
-	_ = r.ExecuteIter(protocol, 0, func(message []byte) bool { each(message); return true })
+	r.AddRawData(data)
+	return r
+}
+
+// dumpSockets calls each for the messages that answer a sock_diag request. A failure ends the list.
+func dumpSockets(request []byte, each func(message []byte)) {
+	r := dumpRequest(unix.SOCK_DIAG_BY_FAMILY, request)
+	_ = r.ExecuteIter(unix.NETLINK_SOCK_DIAG, 0, func(message []byte) bool { each(message); return true })
 }
 
 // attributes yields the netlink attributes that follow a header of the given length.
@@ -56,18 +62,21 @@ var deviceCounters = map[int]string{
 	13: "rx_frame_errors", 14: "rx_fifo_errors", 15: "rx_missed_errors", 17: "tx_carrier_errors", 18: "tx_fifo_errors",
 }
 
+// readDevices adds the counters of devices and qdiscs. It leaves out what it cannot read.
 func readDevices(into reading) {
 	const statsLen, qdiscLen = 12, 20 // struct if_stats_msg and tcmsg
 	const link64 = 1                  // IFLA_STATS_LINK_64
 	request := binary.NativeEndian.AppendUint32(make([]byte, 8), 1<<(link64-1))
-	dump(unix.NETLINK_ROUTE, unix.RTM_GETSTATS, request, func(m []byte) {
+	var conn rtnl.Conn
+	defer conn.Close()
+	_ = conn.Each(dumpRequest(unix.RTM_GETSTATS, request), func(m []byte) {
 		for kind, stats := range attributes(m, statsLen) {
 			if kind == link64 {
 				parseDevice(int(word(m, 4)), stats, into)
 			}
 		}
 	})
-	dump(unix.NETLINK_ROUTE, unix.RTM_GETQDISC, make([]byte, qdiscLen), func(m []byte) {
+	_ = conn.Each(dumpRequest(unix.RTM_GETQDISC, make([]byte, qdiscLen)), func(m []byte) {
 		c, share := facts.Counter{Name: facts.QueueDrops, Device: int(word(m, 4))}, facts.Share{}
 		for kind, value := range attributes(m, qdiscLen) {
 			switch kind {

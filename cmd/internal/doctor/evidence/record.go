@@ -126,7 +126,9 @@ func (f flows) add(drops []kerneldrops.Drop, now time.Time) {
 
 // sorted returns the flows with the most drops first.
 func (f flows) sorted() []kerneldrops.Drop {
-	return slices.SortedFunc(maps.Values(f), func(a, b kerneldrops.Drop) int {
+	all := slices.AppendSeq(make([]kerneldrops.Drop, 0, len(f)), maps.Values(f))
+	slices.SortFunc(all, func(a, b kerneldrops.Drop) int {
 		return cmp.Or(cmp.Compare(b.Count, a.Count), b.Last.Compare(a.Last))
 	})
+	return all
 }

@@ -30,7 +30,7 @@ func sockets(protocol byte, states uint32, each func(socket)) {
 		request := make([]byte, 56) // struct inet_diag_req_v2
 		request[0], request[1], request[2] = family, protocol, 1<<(attrMemory-1)|1<<(attrInfo-1)
 		binary.NativeEndian.PutUint32(request[4:], states)
-		dump(unix.NETLINK_SOCK_DIAG, unix.SOCK_DIAG_BY_FAMILY, request, func(m []byte) {
+		dumpSockets(request, func(m []byte) {
 			if s, ok := parseSocket(m, protocol == unix.IPPROTO_TCP); ok {
 				each(s)
 			}

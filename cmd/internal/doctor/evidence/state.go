@@ -16,6 +16,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
 	"github.com/overlayd/overlayd/internal/holders"
+	"github.com/overlayd/overlayd/internal/procfile"
 	"github.com/overlayd/overlayd/internal/route"
 )
 
@@ -34,7 +35,6 @@ var settings = []string{
 
 // inspector adds the present state of the calling thread's namespace to its losses.
 type inspector struct {
-	reader
 	lookups int
 	owners  []owner
 	ended   []socket        // see attempts
@@ -65,7 +65,7 @@ func (in *inspector) inspect(l *facts.Losses, timeouts bool) bool {
 	}
 	l.Settings = map[string]string{}
 	for _, name := range settings {
-		if value := in.setting(name); value != "" {
+		if value := readSetting(name); value != "" {
 			l.Settings[name] = value
 		}
 	}
@@ -99,17 +99,17 @@ func (in *inspector) addRoutesAndFilters(l *facts.Losses) {
 	}
 }
 
-func (in *inspector) setting(name string) string {
-	return strings.Join(strings.Fields(in.file("/proc/sys/"+strings.ReplaceAll(name, ".", "/"))), " ")
+func readSetting(name string) string {
+	return strings.Join(strings.Fields(procfile.Read("/proc/sys/"+strings.ReplaceAll(name, ".", "/"))), " ")
 }
 
 // connections lists the sockets only if there can be a result, because the kernel walks those of the whole machine for that.
 func (in *inspector) connections(l *facts.Losses, timeouts bool) {
 	var first, last uint16
-	if _, err := fmt.Sscan(in.setting("net.ipv4.ip_local_port_range"), &first, &last); err != nil {
+	if _, err := fmt.Sscan(readSetting("net.ipv4.ip_local_port_range"), &first, &last); err != nil {
 		return
 	}
-	tcp, waiting, udp := socketCounts(in.file(procNet+"sockstat") + in.file(procNet+"sockstat6"))
+	tcp, waiting, udp := socketCounts(procfile.Read(procNet+"sockstat") + procfile.Read(procNet+"sockstat6"))
 	many := (int(last-first) + 1) / 2
 	var all []socket
 	collect := func(s socket) { all = append(all, s) }
