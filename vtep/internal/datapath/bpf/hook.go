@@ -84,6 +84,16 @@ func (h Hook) List() (all []Attached, err error) {
 	return all, nil
 }
 
+// Runs reports whether the program with this ID is at the hook. For a tcx program it is far cheaper than List.
+func (h Hook) Runs(id ebpf.ProgramID) bool {
+	found, err := link.QueryPrograms(link.QueryOptions{Target: h.Device, Attach: h.tcx()})
+	if err == nil && slices.ContainsFunc(found.Programs, func(p link.AttachedProgram) bool { return p.ID == id }) {
+		return true
+	}
+	all, _ := h.List()
+	return slices.ContainsFunc(all, func(a Attached) bool { return a.ID == id })
+}
+
 func nameOf(id ebpf.ProgramID) string {
 	if p, err := ebpf.NewProgramFromID(id); err == nil {
 		defer p.Close()
@@ -209,11 +219,18 @@ func (h Hook) Remove(match func(Attached) bool) error {
 	return err
 }
 
+// ID returns the ID of a program, or 0 if it is closed.
+func ID(prog *ebpf.Program) ebpf.ProgramID {
+	info, err := prog.Info()
+	if err != nil {
+		return 0
+	}
+	id, _ := info.ID()
+	return id
+}
+
 // Is returns a function that matches prog.
 func Is(prog *ebpf.Program) func(Attached) bool {
-	var id ebpf.ProgramID
-	if info, err := prog.Info(); err == nil {
-		id, _ = info.ID()
-	}
+	id := ID(prog)
 	return func(a Attached) bool { return a.ID == id }
 }

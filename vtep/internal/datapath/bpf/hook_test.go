@@ -55,6 +55,10 @@ func TestAttach(t *testing.T) {
 				linktest.Must(t, h.Attach(second, o))
 				expect(t, h, second)
 
+				if h.Runs(ID(first)) || !h.Runs(ID(second)) {
+					t.Errorf("Runs is %v for the replaced program, and %v for the new one", h.Runs(ID(first)), h.Runs(ID(second)))
+				}
+
 				o.Replace = func(Attached) bool { return false }
 				linktest.Must(t, h.Attach(first, o))
 				if all, err := h.List(); err != nil || len(all) != 2 {

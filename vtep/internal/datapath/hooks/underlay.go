@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/cilium/ebpf"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
@@ -45,7 +46,8 @@ type underlay struct {
 	routed   map[int]bool // devices with a route of the fast path, by index
 	others   []int        // uplinks on the route to any peer
 	wanted   int          // how many devices should have the program
-	attached map[int]bool
+	attached map[int]ebpf.ProgramID
+	stale    bool // a link has changed, so a device may need the other variant of the program
 	retry    loop.Backoff
 	swept    bool // no program of an earlier process is left
 }
@@ -79,6 +81,7 @@ func (s *Set) RepairUnderlay(now time.Time, changed bool) {
 	u := &s.underlay
 	u.mu.Lock()
 	due := len(u.attached) == u.wanted || u.retry.Due(now)
+	u.stale = u.stale || changed
 	u.mu.Unlock()
 	if changed || due {
 		u.attach(now)
@@ -121,7 +124,7 @@ func (u *underlay) attach(now time.Time) {
 	}
 	for _, index := range u.others {
 		// The program stays when a peer loses its route. The kernel's socket would drop that peer's bulk traffic for a second.
-		if s.cfg.Shared() || fast && u.attached[index] {
+		if s.cfg.Shared() || fast && u.attached[index] != 0 {
 			wanted[index] = true
 		}
 	}
@@ -130,17 +133,25 @@ func (u *underlay) attach(now time.Time) {
 			s.cfg.Health.Set(cannotRemove, fmt.Sprint("device ", index), u.detach(index), "device", index)
 		}
 	}
-	u.attached, u.wanted = map[int]bool{}, len(wanted)
+	before := u.attached
+	if u.stale {
+		before, u.stale = nil, false
+	}
+	u.attached, u.wanted = map[int]ebpf.ProgramID{}, len(wanted)
 	failed := false
 	for index := range wanted {
-		err := u.attachTo(index)
+		if id := before[index]; id != 0 && (bpf.Hook{Device: index}).Runs(id) {
+			u.attached[index] = id
+			continue
+		}
+		id, err := u.attachTo(index)
 		if _, gone := errors.AsType[netlink.LinkNotFoundError](err); gone || errors.Is(err, unix.ENODEV) {
 			u.wanted-- // as when a VPN client ends; the routes follow
 			continue
 		}
 		failed = s.report(deviceFailed, fmt.Sprint("fast path of device ", index), err, "device", index) || failed
 		if err == nil {
-			u.attached[index] = true
+			u.attached[index] = id
 		}
 	}
 	if failed {
@@ -151,20 +162,21 @@ func (u *underlay) attach(now time.Time) {
 }
 
 // attachTo attaches the variant for the device that has the index now, which may be newer than the routes.
-func (u *underlay) attachTo(index int) error {
+func (u *underlay) attachTo(index int) (ebpf.ProgramID, error) {
 	t := u.set.cfg.Tables
 	l, err := netlink.LinkByIndex(index)
 	if err != nil {
-		return fmt.Errorf("looking up the device with index %d: %w", index, err)
+		return 0, fmt.Errorf("looking up the device with index %d: %w", index, err)
 	}
 	prog := t.Arrive
 	if nexthop.RawIP(l) {
 		prog, err = t.ArriveVPN()
 		if err != nil {
-			return err
+			return 0, err
 		}
 	}
-	return bpf.Hook{Device: index}.Attach(prog, bpf.Options{Classic: u.set.cfg.Classic, Replace: func(bpf.Attached) bool { return false }})
+	options := bpf.Options{Classic: u.set.cfg.Classic, Replace: func(bpf.Attached) bool { return false }}
+	return bpf.ID(prog), bpf.Hook{Device: index}.Attach(prog, options)
 }
 
 func (u *underlay) detach(index int) error {
