@@ -243,6 +243,7 @@ func (n *network) describe() *ruleset.Network {
 
 // Close releases the reserved ports. The rules stay for the next process.
 func (e *Egress) Close() error {
+	e.table.close()
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	clear(e.networks)

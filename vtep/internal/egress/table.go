@@ -13,6 +13,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
+	"github.com/overlayd/overlayd/internal/procfile"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
@@ -33,9 +34,10 @@ type table struct {
 
 	mu       sync.Mutex
 	borrowed ruleset.Families // as in the last write
-	left     []string         // see leftovers
-	listed   bool             // left is known
-	exists   bool             // the last write had networks
+	sysctls  forwardingSysctls
+	left     []string // see leftovers
+	listed   bool     // left is known
+	exists   bool     // the last write had networks
 	due      time.Time
 }
 
@@ -107,8 +109,32 @@ func (e *Egress) write() (repaired int, err error) {
 			err = serr // write the rules anyway
 		}
 	}
+	t.sysctls.remember()
 	t.borrowed, t.exists, t.due = borrowedForwarding(), len(networks) > 0, time.Now().Add(checkEvery)
 	return repaired, cmp.Or(e.rules.SetBridged(networks, t.borrowed), err)
+}
+
+// forwardingSysctls keeps the forwarding sysctls open, because opening them costs far more than reading them.
+type forwardingSysctls struct {
+	v4, v6 procfile.File
+	last   [2]string
+}
+
+func (s *forwardingSysctls) read() [2]string {
+	s.v4.Path, s.v6.Path = "/proc/sys/net/ipv4/ip_forward", "/proc/sys/net/ipv6/conf/all/forwarding"
+	return [2]string{s.v4.Read(), s.v6.Read()}
+}
+
+func (s *forwardingSysctls) remember() { s.last = s.read() }
+
+// changed reports whether the values differ from those at the last call of remember.
+func (s *forwardingSysctls) changed() bool { return s.read() != s.last }
+
+func (t *table) close() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.sysctls.v4.Close()
+	t.sysctls.v6.Close()
 }
 
 func borrowedForwarding() ruleset.Families {
@@ -134,7 +160,8 @@ func (e *Egress) Reconcile(now time.Time, force bool) (repaired int) {
 // needsRepair reports whether the forwarding sysctl has changed, or the last write of the rules has failed. e.table.mu is held.
 func (e *Egress) needsRepair() bool {
 	// The kernel does not announce a change of the sysctl from one nonzero value to another.
-	return e.table.borrowed != borrowedForwarding() || e.rules.BridgedFailed()
+	ownerChanged := e.table.sysctls.changed() && e.table.borrowed != borrowedForwarding()
+	return ownerChanged || e.rules.BridgedFailed()
 }
 
 // Route turns on IP forwarding for a new gateway interface. If none follows, the next Write turns it off again.
