@@ -6,10 +6,12 @@ import (
 	"maps"
 	"net"
 	"os/exec"
+	"strings"
 
 	"github.com/google/nftables"
 
 	"github.com/overlayd/overlayd/internal/nft"
+	"github.com/overlayd/overlayd/internal/procfile"
 )
 
 // dump holds the kernel's answers from which a Ruleset is compiled. While it is live, it asks the kernel and records the answers.
@@ -21,6 +23,7 @@ type dump struct {
 
 	live            bool
 	leavesLargeSets bool // see ReadLive
+	onlyIptables    bool // see ReadIptables
 	conn            *nft.Conn
 }
 
@@ -58,7 +61,7 @@ func (d *dump) list(t *nftables.Table, kind uint16, set string) (out []nft.Attrs
 
 func (d *dump) legacyTables(l *layout) (names []string) {
 	if d.live {
-		names = l.tables()
+		names = strings.Fields(procfile.Read(l.tablesFile()))
 		if len(names) > 0 {
 			_, err := exec.LookPath("iptables-legacy")
 			d.LegacySuffix = err == nil

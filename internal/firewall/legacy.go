@@ -7,12 +7,13 @@ import (
 	"fmt"
 	"hash/fnv"
 	"net/netip"
-	"os"
 	"strings"
 	"unsafe"
 
 	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/procfile"
 )
 
 // The rules of iptables-legacy are not in nftables. The kernel returns them as one block of entries, each with its
@@ -66,18 +67,31 @@ var (
 	priorities = map[string]int32{"raw": -300, "mangle": -150, "nat": -100, "filter": 0, "security": 50}
 )
 
-// tables lists the existing tables. To ask for a missing table would create it.
-func (l *layout) tables() []string {
-	names, _ := os.ReadFile("/proc/thread-self/net/" + l.loaded)
-	return strings.Fields(string(names))
+// tablesFile returns the file that lists the existing tables. To ask for a missing table would create it.
+func (l *layout) tablesFile() string { return "/proc/thread-self/net/" + l.loaded }
+
+// LegacyPoller finds changes of iptables-legacy, which sends no notifications. It belongs to one goroutine and one network namespace.
+type LegacyPoller struct {
+	tables4, tables6 procfile.File
 }
 
-// LegacyDigest returns a hash of the tables of iptables-legacy that want selects by name, without their counters.
-// iptables-legacy sends no notifications, so a caller compares digests to find a change.
-func LegacyDigest(want func(table string) bool) (uint64, error) {
+// NewLegacyPoller returns a LegacyPoller, which the caller closes.
+func NewLegacyPoller() *LegacyPoller {
+	return &LegacyPoller{procfile.File{Path: layout4.tablesFile()}, procfile.File{Path: layout6.tablesFile()}}
+}
+
+// Close closes its files.
+func (p *LegacyPoller) Close() {
+	p.tables4.Close()
+	p.tables6.Close()
+}
+
+// Digest returns a hash of the tables that want selects by name, without their counters.
+func (p *LegacyPoller) Digest(want func(table string) bool) (uint64, error) {
 	digest := fnv.New64a()
-	for _, l := range []*layout{&layout4, &layout6} {
-		for _, name := range l.tables() {
+	tables := []string{p.tables4.Read(), p.tables6.Read()}
+	for i, l := range []*layout{&layout4, &layout6} {
+		for name := range strings.FieldsSeq(tables[i]) {
 			if !want(name) {
 				continue
 			}

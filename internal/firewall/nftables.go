@@ -16,11 +16,15 @@ const (
 )
 
 func (r *Ruleset) readNftables(want func(*Chain) bool) error {
+	if r.dump.onlyIptables {
+		return r.readFamilies(want, nftables.TableFamilyIPv4, nftables.TableFamilyIPv6)
+	}
 	arp, _ := baseChains(r.dump, nftables.TableFamilyARP) // a kernel may lack that family
 	r.FiltersARP = len(arp) > 0
-	families := []nftables.TableFamily{
-		nftables.TableFamilyINet, nftables.TableFamilyIPv4, nftables.TableFamilyIPv6, nftables.TableFamilyNetdev,
-	}
+	return r.readFamilies(want, nftables.TableFamilyINet, nftables.TableFamilyIPv4, nftables.TableFamilyIPv6, nftables.TableFamilyNetdev)
+}
+
+func (r *Ruleset) readFamilies(want func(*Chain) bool, families ...nftables.TableFamily) error {
 	for _, family := range families {
 		chains, err := baseChains(r.dump, family)
 		if err != nil {

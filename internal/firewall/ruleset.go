@@ -103,6 +103,13 @@ func Read(want func(*Chain) bool) (*Ruleset, error) { return read(want, false) }
 // first needs it. So the result cannot be saved, and has to be used in the same network namespace.
 func ReadLive(want func(*Chain) bool) (*Ruleset, error) { return read(want, true) }
 
+// ReadIptables is ReadLive for the families ip and ip6, which have all chains of iptables. It does not set FiltersARP.
+func ReadIptables(want func(*Chain) bool) (*Ruleset, error) {
+	d := &dump{Lists: map[string][]nft.Attrs{}, live: true, leavesLargeSets: true, onlyIptables: true}
+	defer d.close()
+	return d.compile(want)
+}
+
 func read(want func(*Chain) bool, leaveLargeSets bool) (*Ruleset, error) {
 	if want == nil {
 		want = func(*Chain) bool { return true }

@@ -229,20 +229,46 @@ func untracked(addresses []netip.Addr, port uint16) hostrules.Part {
 // BlockedPeers returns the peers whose VXLAN datagrams this host's firewall drops in either direction. The result is
 // empty unless a Host runs in the network namespace.
 func BlockedPeers() (map[netip.Addr]bool, error) {
-	return nft.With(nftables.TableFamilyINet, hostrules.TableName, func(t *nft.Table) (map[netip.Addr]bool, error) {
-		peers := map[netip.Addr]bool{}
-		for _, own := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
-			for _, incoming := range []bool{true, false} {
-				elements, err := t.ElementCounters(flows{own, incoming}.setName(blocked))
-				if err != nil {
-					return nil, err
-				}
-				for key := range elements {
-					a, _ := netip.AddrFromSlice([]byte(key))
-					peers[a] = true
-				}
+	var r BlockedReader
+	defer r.Close()
+	return r.Read()
+}
+
+// BlockedReader is BlockedPeers for a caller that polls. It keeps its socket open. The zero value is ready for use by one goroutine.
+type BlockedReader struct {
+	table *nft.Table
+}
+
+// Read returns the peers that are blocked now.
+func (r *BlockedReader) Read() (map[netip.Addr]bool, error) {
+	if r.table == nil {
+		table, err := nft.Open(nftables.TableFamilyINet, hostrules.TableName)
+		if err != nil {
+			return nil, err
+		}
+		r.table = table
+	}
+	peers := map[netip.Addr]bool{}
+	for _, own := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
+		for _, incoming := range []bool{true, false} {
+			elements, err := r.table.ElementCounters(flows{own, incoming}.setName(blocked))
+			if err != nil {
+				r.Close()
+				return nil, err
+			}
+			for key := range elements {
+				a, _ := netip.AddrFromSlice([]byte(key))
+				peers[a] = true
 			}
 		}
-		return peers, nil
-	})
+	}
+	return peers, nil
+}
+
+// Close closes the socket. A later Read opens another.
+func (r *BlockedReader) Close() {
+	if r.table != nil {
+		r.table.Close()
+		r.table = nil
+	}
 }

@@ -43,7 +43,7 @@ type Lapse struct {
 
 // Reconcile brings the chains in line with the traffic. Without traffic it removes them.
 func (k *Keeper) Reconcile(ctx context.Context, t Traffic) (res Result, err error) {
-	rules, err := firewall.ReadLive(func(c *firewall.Chain) bool {
+	rules, err := firewall.ReadIptables(func(c *firewall.Chain) bool {
 		return c.Name == "FORWARD" && c.Table.Name == "filter" && c.Iptables() != ""
 	})
 	if err != nil {

@@ -226,8 +226,10 @@ func TestRevokesWhileBusy(t *testing.T) {
 func TestLegacyDigest(t *testing.T) {
 	linktest.Need(t, "iptables-legacy", "ip6tables-legacy")
 	enterHost(t)
+	poller := firewall.NewLegacyPoller()
+	defer poller.Close()
 	digest := func() uint64 {
-		d, err := firewall.LegacyDigest(isFirewall)
+		d, err := poller.Digest(isFirewall)
 		linktest.Must(t, err)
 		return d
 	}

@@ -15,7 +15,6 @@ import (
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/internal/nft"
-	"github.com/overlayd/overlayd/vtep/hostnet"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
 )
 
@@ -156,19 +155,26 @@ func (t *Table) FollowFirewall(ctx context.Context) {
 	}
 	unwatched := err != nil && !nft.Unsupported(err)
 	revoke.Notify() // the rules may have changed since New
+	poller := firewall.NewLegacyPoller()
+	defer poller.Close()
 	var legacy uint64
 	var failed bool
 	loop.Run(ctx, wake, func() time.Duration {
 		begin := time.Now()
-		digest, _ := firewall.LegacyDigest(isFirewall) // readFirewall reports the error
+		digest, _ := poller.Digest(isFirewall) // readFirewall reports the error
 		polled := digest != legacy || unwatched
 		if polled { // first, because reading takes time
 			t.cfg.Fast.Revoke()
 		}
-		if changed.Swap(false) || polled || failed {
+		notified := changed.Swap(false)
+		reread := notified || polled || failed
+		if reread {
 			legacy, failed = digest, !t.rereadFirewall()
 		}
-		loop.Sleep(ctx, min(readShare*time.Since(begin), longestPause))
+		pause := min(readShare*time.Since(begin), longestPause)
+		if reread || pause >= loop.UntilWhole(time.Now(), pollEvery) { // otherwise the wait for the next poll is the pause
+			loop.Sleep(ctx, pause)
+		}
 		return loop.UntilWhole(time.Now(), pollEvery)
 	})
 }
@@ -199,8 +205,11 @@ func (t *Table) findBlocked() {
 	if t.cfg.Fast == nil || len(t.peers) == 0 {
 		return
 	}
-	blocked, err := hostnet.BlockedPeers()
+	blocked, err := t.blockedReader.Read()
 	if err != nil { // such as a kernel without nftables
+		return
+	}
+	if len(blocked) == 0 && len(t.blocked) == 0 {
 		return
 	}
 	var changed []*peer

@@ -192,7 +192,7 @@ func (t *Table) Check(now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if now.Sub(t.filter.read) >= filterEvery {
-		t.filter.drops(now)
+		t.filter.update(now)
 	}
 	t.findBlocked()
 	for name, p := range t.probed {

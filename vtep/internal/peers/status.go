@@ -102,6 +102,9 @@ type CandidateStatus struct {
 
 // Peers returns the status of every peer that is in a network, sorted by name.
 func (t *Table) Peers() []Status {
+	t.mu.Lock()
+	t.filter.update(time.Now()) // doctor needs the newest drops, even while the probes still count as answered
+	t.mu.Unlock()
 	all := t.statuses(t.proberStatus())
 	for i := range all {
 		t.addSlowPath(&all[i])
@@ -113,7 +116,7 @@ func (t *Table) statuses(probed map[netip.Addr]*pathmtu.PeerStatus) (out []Statu
 	t.cfg.Fast.Count()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	filtered, unprobed := t.filterProblem(), StateNotProbed
+	unprobed := StateNotProbed
 	if t.Prober != nil {
 		unprobed = pathmtu.StateUnanswered.String() // not probed yet
 	}
@@ -121,16 +124,18 @@ func (t *Table) statuses(probed map[netip.Addr]*pathmtu.PeerStatus) (out []Statu
 	for _, e := range t.host.endpoints {
 		maps.Copy(errs, e.PeerErrors())
 	}
-	for _, p := range t.find(t.members()...) {
+	members := t.find(t.members()...)
+	slices.SortFunc(members, func(a, b *peer) int { return a.status.Address.Compare(b.status.Address) })
+	out = slices.Grow(out, len(members))
+	for _, p := range members {
 		s := p.status
-		for _, n := range slices.SortedFunc(maps.Keys(p.networks), func(a, b *network) int { return a.order - b.order }) {
-			s.Networks = append(s.Networks, n.Name)
-		}
-		s.Candidates = []CandidateStatus{{
-			Remote: s.Remote, Local: s.Local, Origin: pathmtu.OriginStated.String(), State: unprobed, PathMTU: s.PathMTU, Chosen: true,
-		}}
+		s.Networks = p.networkNames()
 		if at := probed[s.Address]; at != nil {
 			s.Candidates, s.Loss = candidatesOf(at), at.Loss
+		} else {
+			s.Candidates = []CandidateStatus{{
+				Remote: s.Remote, Local: s.Local, Origin: pathmtu.OriginStated.String(), State: unprobed, PathMTU: s.PathMTU, Chosen: true,
+			}}
 		}
 		if heard := t.cfg.Tables.VTEP(p.id).Heard(); heard != 0 {
 			s.Heard = t.cfg.Start.Add(time.Duration(heard))
@@ -138,30 +143,66 @@ func (t *Table) statuses(probed map[netip.Addr]*pathmtu.PeerStatus) (out []Statu
 		if e, ok := errs[s.Remote]; ok && s.Problem == "" && time.Since(e.Time) < icmpErrorAge && e.Time.After(s.Heard) {
 			s.Problem, s.ICMPError = icmpProblem(e.Err), e.Err
 		}
-		if s.Problem == "" && s.Remote.Is4() && time.Since(s.Heard) > silentAfter {
-			s.Problem, s.Filtered = filtered, filtered != ""
-		}
 		out = append(out, s)
 	}
-	slices.SortFunc(out, func(a, b Status) int { return a.Address.Compare(b.Address) })
+	t.explainSilence(out)
 	return out
+}
+
+// networkNames lists the networks of a peer in the order in which they were added.
+func (p *peer) networkNames() []string {
+	networks := make([]*network, 0, len(p.networks))
+	for n := range p.networks {
+		networks = append(networks, n)
+	}
+	slices.SortFunc(networks, func(a, b *network) int { return a.order - b.order })
+	names := make([]string, len(networks))
+	for i, n := range networks {
+		names[i] = n.Name
+	}
+	return names
+}
+
+// explainSilence names rp_filter as the problem of silent peers, if it has dropped packets lately. Its counter is expensive to read.
+// A peer that answers probes is only idle, so a reading within filterEvery is enough for it.
+func (t *Table) explainSilence(all []Status) {
+	now := time.Now()
+	silent := func(s Status) bool { return s.Problem == "" && s.Remote.Is4() && now.Sub(s.Heard) > silentAfter }
+	answers := func(c CandidateStatus) bool { return c.Chosen && c.State == pathmtu.StateReachable.String() }
+	cutOff := func(s Status) bool { return silent(s) && !slices.ContainsFunc(s.Candidates, answers) }
+	if now.Sub(t.filter.read) >= filterEvery || slices.ContainsFunc(all, cutOff) {
+		t.filter.update(now)
+	}
+	problem := t.filterProblem(now)
+	if problem == "" {
+		return
+	}
+	for i := range all {
+		if silent(all[i]) {
+			all[i].Problem, all[i].Filtered = problem, true
+		}
+	}
 }
 
 // Paths returns the path to every peer that is probed or in a network, sorted by name.
 func (t *Table) Paths() []PathStatus {
-	probed, out := t.proberStatus(), []PathStatus{}
-	all := map[netip.Addr]Status{}
+	probed := t.proberStatus()
+	members := t.statuses(probed)
+	all := make(map[netip.Addr]*Status, len(members))
+	for i := range members {
+		all[members[i].Address] = &members[i]
+	}
 	for name, s := range probed {
-		all[name] = Status{
-			Address: name, Remote: s.Remote, Local: s.Local, Device: s.Device, UnderlayMTU: s.Underlay, PathMTU: s.Path,
-			Learned: s.Learned.String(), Candidates: candidatesOf(s),
+		if all[name] == nil {
+			all[name] = &Status{
+				Address: name, Remote: s.Remote, Local: s.Local, Device: s.Device, UnderlayMTU: s.Underlay, PathMTU: s.Path,
+				Learned: s.Learned.String(), Candidates: candidatesOf(s),
+			}
 		}
 	}
-	for _, s := range t.statuses(probed) {
-		all[s.Address] = s
-	}
+	out := make([]PathStatus, 0, len(all))
 	for _, name := range slices.SortedFunc(maps.Keys(all), netip.Addr.Compare) {
-		p := pathOf(new(all[name]))
+		p := pathOf(all[name])
 		p.Settled = t.Prober == nil
 		if s := probed[name]; s != nil {
 			p.Settled, p.LearnedAt, p.Since = s.Settled, s.LearnedAt, s.Since
@@ -177,11 +218,13 @@ func (t *Table) Paths() []PathStatus {
 }
 
 func (t *Table) proberStatus() map[netip.Addr]*pathmtu.PeerStatus {
-	all := map[netip.Addr]*pathmtu.PeerStatus{}
-	if t.Prober != nil {
-		for _, s := range t.Prober.Status() {
-			all[s.Peer] = &s
-		}
+	if t.Prober == nil {
+		return nil
+	}
+	list := t.Prober.Status()
+	all := make(map[netip.Addr]*pathmtu.PeerStatus, len(list))
+	for i := range list {
+		all[list[i].Peer] = &list[i]
 	}
 	return all
 }
@@ -236,19 +279,18 @@ type rpFilter struct {
 	read, rose time.Time
 }
 
-// drops reads the counter, and reports whether it has risen lately.
-func (f *rpFilter) drops(now time.Time) bool {
+// update reads the counter.
+func (f *rpFilter) update(now time.Time) {
 	n := link.FilteredBySource()
 	if !f.read.IsZero() && n > f.count {
 		f.rose = now
 	}
 	f.read, f.count = now, n
-	return now.Sub(f.rose) < filterAge
 }
 
 // filterProblem names the devices at which the kernel may be dropping packets by rp_filter, or returns "".
-func (t *Table) filterProblem() string {
-	if !t.filter.drops(time.Now()) {
+func (t *Table) filterProblem(now time.Time) string {
+	if now.Sub(t.filter.rose) >= filterAge {
 		return ""
 	}
 	devices := slices.DeleteFunc(link.FilterBySource(), t.host.isTAP)

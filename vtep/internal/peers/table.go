@@ -75,6 +75,8 @@ type Table struct {
 	expected size                // for networks without peers
 	filter   rpFilter
 	firewall *hostFirewall // nil = there is no fast path
+
+	blockedReader hostnet.BlockedReader
 }
 
 // peer is a VTEP that has an ID in the forwarding tables.
@@ -103,7 +105,7 @@ func New(cfg Config, endpoints Endpoints) (*Table, error) {
 	if cfg.Fast != nil {
 		// FollowFirewall reports a failure, if the VTEP starts.
 		t.firewall = readFirewall(cfg.Port, health.New(slog.New(slog.DiscardHandler)))
-		t.blocked, _ = hostnet.BlockedPeers() // as an earlier process has left them
+		t.blocked, _ = t.blockedReader.Read() // as an earlier process has left them
 	}
 	if cfg.Probes == nil {
 		return t, nil
@@ -119,6 +121,7 @@ func (t *Table) Close() {
 	for _, p := range t.peers {
 		clear(p.networks)
 	}
+	t.blockedReader.Close()
 }
 
 // SetNode records the addresses of a node, or removes a node without candidates, and reports whether that is a change. The

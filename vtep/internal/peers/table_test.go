@@ -64,6 +64,12 @@ type rig struct {
 func newRig(t *testing.T, saved string) *rig {
 	t.Helper()
 	enterHost(t)
+	return openRig(t, saved)
+}
+
+// openRig is newRig in the current namespace.
+func openRig(t *testing.T, saved string) *rig {
+	t.Helper()
 	file, log := filepath.Join(t.TempDir(), "paths.json"), slog.New(slog.DiscardHandler)
 	if saved != "" {
 		linktest.Must(t, os.WriteFile(file, []byte(saved), 0o600))
