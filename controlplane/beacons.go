@@ -49,14 +49,15 @@ func (m *member) isolated() bool {
 
 // sendBeacons broadcasts while this node is isolated, until ctx ends.
 func (m *member) sendBeacons(ctx context.Context) {
-	pause := beaconEvery
-	for loop.Sleep(ctx, pause) {
+	pause, wait := beaconEvery, beaconEvery
+	for loop.Sleep(ctx, wait) {
 		g := m.peers.Gossip()
 		if g == nil || !m.isolated() {
-			pause = beaconEvery
+			pause, wait = beaconEvery, loop.UntilWhole(time.Now(), beaconEvery)
 			continue
 		}
 		pause = min(pause+time.Second, slowestBeacon)
+		wait = pause
 		for device, subnets := range m.node.cfg.LANs() {
 			for _, own := range subnets {
 				err := g.SendBeacon(device, own.Addr())

@@ -116,7 +116,7 @@ const (
 
 // age removes old learned addresses.
 func (l *networkList) age(ctx context.Context, c clock) {
-	for loop.Sleep(ctx, ageEvery) {
+	for loop.Sleep(ctx, loop.UntilWhole(time.Now(), ageEvery)) {
 		now := uint32(c.now() / 1e9)
 		for _, n := range l.all() {
 			n.fast.Tables.RefreshAges()

@@ -136,7 +136,7 @@ func (d *dockerEngine) run(ctx context.Context) error {
 		protecting.Go(func() { d.protector.Run(ctx) })
 	}
 	for d.listener == nil {
-		if !loop.Sleep(ctx, installedEvery) {
+		if !loop.Sleep(ctx, loop.UntilWhole(time.Now(), installedEvery)) {
 			return nil
 		}
 		if !dockerInstalled(d.engine) {

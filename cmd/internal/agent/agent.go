@@ -171,7 +171,7 @@ func (a *Agent) Run(ctx context.Context) error {
 		for next := time.Now().Add(retryEvery); loop.Wait(ctx, a.retry, time.Until(next)); {
 			due := !time.Now().Before(next)
 			if due {
-				next = time.Now().Add(retryEvery)
+				next = time.Now().Add(retryEvery - time.Second + loop.UntilWhole(time.Now(), time.Second)) // wakes with other periodic work
 			}
 			a.Resync(ctx, due)
 		}
