@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/consensus"
 	"github.com/overlayd/overlayd/controlplane/gossip"
 	"github.com/overlayd/overlayd/controlplane/internal/manager"
@@ -20,7 +20,7 @@ func (n *Node) LocalView() *overlaydv1.GetLocalViewResponse {
 	if m == nil {
 		return nil
 	}
-	l := localView{self: m.self.ID, peers: m.peers, manager: m.manager}
+	l := localView{self: m.self.ID, peers: m.peers, manager: m.manager, names: m.peers.Replica.NodeNames()}
 	return &overlaydv1.GetLocalViewResponse{
 		Node: l.nameOf(l.self), NodeId: l.self, ReplicaIndex: n.Tables().Index(), Raft: l.raft(), Peers: l.gossip(),
 	}
@@ -31,10 +31,11 @@ type localView struct {
 	self    string // the node's ID
 	peers   *peer.Client
 	manager *manager.Manager
+	names   map[string]string // of the nodes in the replica, by ID
 }
 
 // nameOf returns the name of a node, or its ID if the replica does not have the node.
-func (l localView) nameOf(id string) string { return cmp.Or(l.peers.Replica.Node(id).GetName(), id) }
+func (l localView) nameOf(id string) string { return cmp.Or(l.names[id], id) }
 
 // raft returns nil on a worker.
 func (l localView) raft() *overlaydv1.RaftView {
@@ -62,16 +63,16 @@ func (l localView) raft() *overlaydv1.RaftView {
 // gossip lists the other nodes in the replica. memberlist does not expose the suspect state, so package gossip derives
 // it from memberlist's outgoing messages.
 func (l localView) gossip() []*overlaydv1.GossipPeer {
-	known := map[string]gossip.Member{}
+	known := make(map[string]gossip.Member, len(l.names))
 	if g := l.peers.Gossip(); g != nil {
 		for _, x := range g.Members() {
 			known[x.NodeID] = x
 		}
 	}
 	var out []*overlaydv1.GossipPeer
-	for _, n := range l.peers.Replica.Nodes() {
-		if x := known[n.Id]; n.Id != l.self {
-			out = append(out, &overlaydv1.GossipPeer{Name: n.Name, Id: n.Id, State: x.State.String(), Since: timestampOf(x.Since)})
+	for id, name := range l.names {
+		if x := known[id]; id != l.self {
+			out = append(out, &overlaydv1.GossipPeer{Name: name, Id: id, State: x.State.String(), Since: timestampOf(x.Since)})
 		}
 	}
 	slices.SortFunc(out, func(a, b *overlaydv1.GossipPeer) int { return cmp.Compare(a.Name, b.Name) })

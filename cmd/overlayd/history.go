@@ -18,10 +18,9 @@ import (
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1/overlaydv1connect"
-	"github.com/overlayd/overlayd/controlplane/state"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
@@ -122,7 +121,8 @@ type sampler struct {
 }
 
 func (s *sampler) read(counters bool) *history.Snapshot {
-	out, paths := &history.Snapshot{Peers: map[netip.Addr]history.Peer{}}, s.tun.Paths()
+	paths := s.tun.Paths()
+	out := &history.Snapshot{Peers: make(map[netip.Addr]history.Peer, len(paths))}
 	var nodes map[netip.Addr]*overlaydv1.GossipPeer
 	if s.member != nil {
 		out.Cluster, nodes = clusterSnapshot(s.member.cp)
@@ -148,20 +148,23 @@ func clusterSnapshot(cp *controlplane.Node) (*history.Cluster, map[netip.Addr]*o
 		return nil, nil
 	}
 	c := &history.Cluster{ID: id, Manager: view.Raft != nil, Leader: view.Raft.GetLeader(), Term: view.Raft.GetTerm()}
-	if t.Node(self) == nil {
+	if _, exists := t.NodeAddresses(self); !exists {
 		return c, nil
 	}
-	c.Nodes, c.Version = map[string]string{self: view.Node}, t.Rules()
-	nodes, alive := map[netip.Addr]*overlaydv1.GossipPeer{}, cp.Alive()
+	c.Nodes, c.Version = make(map[string]string, 1+len(view.Peers)), t.Rules()
+	c.Nodes[self] = view.Node
+	nodes := make(map[netip.Addr]*overlaydv1.GossipPeer, len(view.Peers))
+	var alive map[string]bool
+	if slices.ContainsFunc(view.Peers, func(p *overlaydv1.GossipPeer) bool { return p.State != "alive" }) {
+		alive = cp.Alive()
+	}
 	for _, p := range view.Peers {
 		c.Nodes[p.Id] = p.Name
 		if up, known := alive[p.Id]; known && !up && p.State != "left" { // a node leaves while its gossip restarts
 			p.State = "dead" // gossip forgets a node after a while
 		}
-		if x := t.Node(p.Id); x != nil {
-			if addresses := state.Addresses(x); len(addresses) > 0 {
-				nodes[addresses[0]] = p
-			}
+		if addresses, _ := t.NodeAddresses(p.Id); len(addresses) > 0 {
+			nodes[addresses[0]] = p
 		}
 	}
 	return c, nodes

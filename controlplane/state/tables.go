@@ -12,7 +12,7 @@ import (
 	"github.com/google/btree"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/dataplane/addr"
 )
 
@@ -243,6 +243,28 @@ func (t *Tables) Nodes() []*statev1.Node {
 		out = append(out, proto.CloneOf(n.msg))
 	}
 	return out
+}
+
+// NodeNames returns the names of all nodes by ID. It is far cheaper than Nodes.
+func (t *Tables) NodeNames() map[string]string {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	out := make(map[string]string, t.c.nodes.Len())
+	for n := range t.c.nodes.Ascend {
+		out[n.msg.Id] = n.msg.Name
+	}
+	return out
+}
+
+// NodeAddresses returns the Addresses of the node with this ID, and whether it exists. It is far cheaper than Node.
+func (t *Tables) NodeAddresses(id string) (_ []netip.Addr, exists bool) {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	n := t.c.node(idOrZero(id))
+	if n == nil {
+		return nil, false
+	}
+	return Addresses(n.msg), true
 }
 
 // Endpoint returns the endpoint with this ID, or nil.

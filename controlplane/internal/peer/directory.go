@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/gossip"
 	"github.com/overlayd/overlayd/controlplane/state"
 )
@@ -169,8 +169,8 @@ func (d *Directory) Alive() Liveness {
 		return out
 	}
 	if time.Since(*d.gossipSince.Load()) > warmUp {
-		for _, n := range d.Newest().Nodes() {
-			out[n.Id] = false
+		for id := range d.Newest().NodeNames() {
+			out[id] = false
 		}
 	}
 	for _, m := range g.Members() {
