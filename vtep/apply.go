@@ -46,7 +46,10 @@ func (v *VTEP) Apply(specs ...NetworkSpec) []NetworkResult {
 		case j.n == nil:
 			missing = append(missing, j)
 		case j.n.cfg.VNI != j.spec.VNI || j.n.cfg.Sealed != j.spec.Sealed || j.n.cfg.Sandbox != j.spec.Sandbox:
-			j.n, j.Err = nil, &ConfigError{"name", fmt.Errorf("another network is called %s: remove it first, or choose another name", j.spec.Name)}
+			j.n, j.Err = nil, &ConfigError{
+				"name",
+				fmt.Errorf("another network is called %s: remove it first, or choose another name", j.spec.Name),
+			}
 		default:
 			if !slices.Equal(j.n.peers, j.spec.Peers) {
 				newPeers = append(newPeers, j.spec.Name)

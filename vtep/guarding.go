@@ -22,7 +22,8 @@ func (c *counters) ignoreOldDrops(n *network) {
 	if _, err := c.newlyGuarded(n); nft.Unsupported(err) {
 		c.features.missing(FeaturePortGuard, err)
 	} else if err != nil {
-		c.log.Warn("cannot read the drop counters at the containers' ports; older drops will count as new ones", "network", n.cfg.Name, "error", err)
+		c.log.Warn("cannot read the drop counters at the containers' ports; older drops will count as new ones",
+			"network", n.cfg.Name, "error", err)
 	}
 }
 

@@ -118,7 +118,13 @@ func (l *lifecycle) admit(c *Network, at string, others []*network) error {
 
 // newNetwork creates a network with empty tables. others is the number of existing networks.
 func (l *lifecycle) newNetwork(c Network, others int) *network {
-	n := &network{log: l.log, wake: l.dirty, single: others >= manyQueues, floodRate: c.FloodRate, retry: loop.Backoff{Min: reconcileEvery, Max: checkEvery}}
+	n := &network{
+		log:       l.log,
+		wake:      l.dirty,
+		single:    others >= manyQueues,
+		floodRate: c.FloodRate,
+		retry:     loop.Backoff{Min: reconcileEvery, Max: checkEvery},
+	}
 	if c.Sandbox && c.FloodRate == 0 {
 		c.FloodRate = l.floodRate
 	}

@@ -96,7 +96,11 @@ func (t *tableWriter) setFloodRate(n *network, rate int) error {
 	c := Network{Sandbox: n.cfg.Sandbox, FloodRate: cmp.Or(rate, t.floodRate)}
 	c.setDefaults()
 	if rate < 0 || n.fwd.Limit == nil || c.FloodRate == 0 {
-		return &ConfigError{"flood_rate", fmt.Errorf("%d frames a second cannot be set for network %q: it began without a limit, or the number is out of range", rate, n.cfg.Name)}
+		return &ConfigError{
+			"flood_rate",
+			fmt.Errorf("%d frames a second cannot be set for network %q: it began without a limit, or the number is out of range",
+				rate, n.cfg.Name),
+		}
 	}
 	n.fwd.Limit.Set(c.FloodRate, c.FloodBurst)
 	n.floodRate = rate

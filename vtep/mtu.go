@@ -13,7 +13,10 @@ import (
 	"github.com/overlayd/overlayd/vtep/underlay"
 )
 
-var mtuFailed = &health.Check{Level: slog.LevelWarn, Message: "cannot adjust the MTU of a network to its underlay; large frames may be dropped"}
+var mtuFailed = &health.Check{
+	Level:   slog.LevelWarn,
+	Message: "cannot adjust the MTU of a network to its underlay; large frames may be dropped",
+}
 
 // mtus sets the MTU and the GSO size of each network to what its paths carry. Callers hold VTEP.change.
 type mtus struct {

@@ -107,7 +107,10 @@ func (p *paths) checkNode(n *Node) error {
 		return &ConfigError{"address", fmt.Errorf("%v is this host's own address: list remote hosts only", n.Address)}
 	}
 	if len(n.Candidates) > maxCandidates {
-		return &ConfigError{"candidates", fmt.Errorf("%d are listed, but at most %d are probed: remove the unreachable ones", len(n.Candidates), maxCandidates)}
+		return &ConfigError{
+			"candidates",
+			fmt.Errorf("%d are listed, but at most %d are probed: remove the unreachable ones", len(n.Candidates), maxCandidates),
+		}
 	}
 	if err := validateAddresses("candidates", n.Candidates); err != nil {
 		return err

@@ -21,7 +21,11 @@ const maxCandidates = 16
 // openPeers creates the table of remote VTEPs. The endpoints and the fast path are open.
 func (v *VTEP) openPeers() (err error) {
 	cfg := peers.Config{
-		Tables: v.tables, Start: v.clock.start, Port: v.cfg.Underlay.Port, TTL: v.cfg.Underlay.TTL, Checksum: v.cfg.Underlay.Checksum != ChecksumOff,
+		Tables:       v.tables,
+		Start:        v.clock.start,
+		Port:         v.cfg.Underlay.Port,
+		TTL:          v.cfg.Underlay.TTL,
+		Checksum:     v.cfg.Underlay.Checksum != ChecksumOff,
 		ZeroChecksum: v.fast != nil && v.features.on(FeatureSourcePorts), File: v.cfg.PathsFile,
 		Fast: v.fast, FastPath: func() bool { return v.features.on(FeatureFastPath) },
 		Health: v.health, Log: v.log,

@@ -126,7 +126,8 @@ func (r *reconciler) once(ctx context.Context, now time.Time, force bool) (repai
 		if k := entries + len(settings); k > 0 {
 			n.repairs.Add(uint64(k))
 			repairs += k
-			r.log.Warn("repaired settings that something else had changed", "network", n.cfg.Name, "entries", entries, "settings", strings.Join(settings, ", "))
+			r.log.Warn("repaired settings that something else had changed",
+				"network", n.cfg.Name, "entries", entries, "settings", strings.Join(settings, ", "))
 		}
 	}
 	r.hooks.RepairUnderlay(now, false)
@@ -137,7 +138,12 @@ func (r *reconciler) once(ctx context.Context, now time.Time, force bool) (repai
 
 // checkNetwork repairs the kernel state of a network if a check is due, and describes each repair. every is the
 // interval of full checks. VTEP.change is released during the sandbox check, so Apply does not wait for all containers.
-func (r *reconciler) checkNetwork(ctx context.Context, n *network, now time.Time, every time.Duration) (repaired []string, checked bool, err error) {
+func (r *reconciler) checkNetwork(
+	ctx context.Context,
+	n *network,
+	now time.Time,
+	every time.Duration,
+) (repaired []string, checked bool, err error) {
 	due, full := every == 0, every == 0
 	if n.sandbox != nil && !full {
 		due, full = n.sandbox.Due(now, every)

@@ -172,7 +172,10 @@ func (s *sockets) openEndpoint(a netip.Addr) (*underlay.Endpoint, error) {
 	case errors.Is(err, unix.EADDRINUSE):
 		return nil, &HostError{"underlay.port", err}
 	case errors.Is(err, unix.EADDRNOTAVAIL):
-		return nil, &HostError{"underlay.addresses", fmt.Errorf("no interface of this host has the address %v: correct it, or leave it out to have it derived: %w", a, err)}
+		return nil, &HostError{
+			"underlay.addresses",
+			fmt.Errorf("no interface of this host has the address %v: correct it, or leave it out to have it derived: %w", a, err),
+		}
 	default:
 		return nil, fmt.Errorf("opening the underlay: %w", err)
 	}

@@ -32,8 +32,14 @@ type taps struct {
 func (t *taps) open(n *network, at string) (err error) {
 	if c := &n.cfg; c.Sandbox {
 		n.sandbox, err = t.sandboxes.Open(sandbox.Config{
-			Network: c.Name, VNI: c.VNI, TAP: c.Device, TxQueueLen: queueLength, Isolate: c.Isolate, GatewayMAC: gatewayMAC(c.VNI), Gateways: c.Gateways,
-			FastPath: n.fast.Tables != nil, Changed: n.fast.PortChanged, Revoked: n.fast.ForgetFlows,
+			Network:    c.Name,
+			VNI:        c.VNI,
+			TAP:        c.Device,
+			TxQueueLen: queueLength,
+			Isolate:    c.Isolate,
+			GatewayMAC: gatewayMAC(c.VNI),
+			Gateways:   c.Gateways,
+			FastPath:   n.fast.Tables != nil, Changed: n.fast.PortChanged, Revoked: n.fast.ForgetFlows,
 		})
 		if err != nil {
 			return &HostError{at + "sandbox", err}

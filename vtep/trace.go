@@ -8,7 +8,13 @@ func (v *VTEP) openTrace() {
 		return trace.Network{Tables: n.fwd, Device: n.cfg.Device, Sandbox: n.sandbox, Gateways: n.cfg.Gateways, Routed: n.routed.Load()}
 	}
 	v.trace = &trace.Host{
-		Tables: v.tables, Samples: v.counters.samples, Start: v.clock.start, Port: v.cfg.Underlay.Port, Fast: v.fast, Log: v.log, Attachments: v.Attachments,
+		Tables:      v.tables,
+		Samples:     v.counters.samples,
+		Start:       v.clock.start,
+		Port:        v.cfg.Underlay.Port,
+		Fast:        v.fast,
+		Log:         v.log,
+		Attachments: v.Attachments,
 		Network: func(name string) (trace.Network, error) {
 			n, err := v.list.named(name)
 			if err != nil {

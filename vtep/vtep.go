@@ -168,7 +168,10 @@ func (v *VTEP) open() error {
 	for i := range v.cfg.Networks {
 		for j, p := range v.cfg.Networks[i].Peers {
 			if slices.Contains(locals, p) {
-				return &ConfigError{fmt.Sprintf("networks[%d].peers[%d]", i, j), fmt.Errorf("%v is this host's own address: list remote hosts only", p)}
+				return &ConfigError{
+					fmt.Sprintf("networks[%d].peers[%d]", i, j),
+					fmt.Errorf("%v is this host's own address: list remote hosts only", p),
+				}
 			}
 		}
 	}
@@ -212,7 +215,14 @@ func (v *VTEP) wire() {
 	}
 	v.announcer = announcer{change: &v.change, list: &v.list, counters: &v.counters, came: loop.NewSignal()}
 	v.mtus = mtus{list: &v.list, peers: v.peers, features: v.features, health: v.health, log: v.log}
-	v.paths = paths{configured: v.cfg.Underlay.Addresses, peers: v.peers, sockets: &v.sockets, workers: &v.workers, mtus: &v.mtus, log: v.log}
+	v.paths = paths{
+		configured: v.cfg.Underlay.Addresses,
+		peers:      v.peers,
+		sockets:    &v.sockets,
+		workers:    &v.workers,
+		mtus:       &v.mtus,
+		log:        v.log,
+	}
 	v.writer = tableWriter{
 		floodRate: v.cfg.FloodRate, tables: v.tables, peers: v.peers, keys: v.keys, features: v.features,
 		list: &v.list, sockets: &v.sockets, paths: &v.paths, workers: &v.workers, announcer: &v.announcer,

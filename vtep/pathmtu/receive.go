@@ -201,7 +201,8 @@ func (e *engine) noteClaim(c *candidate, path int) {
 		return
 	}
 	if c.claimed == 0 {
-		e.log.Warn("an ICMP error reports a smaller path MTU for a peer that answers no path probes, so it cannot be verified; if it is right, set that MTU on the route",
+		e.log.Warn("an ICMP error reports a smaller path MTU for a peer that answers no path probes, "+
+			"so it cannot be verified; if it is right, set that MTU on the route",
 			"peer", c.peer.address, "address", c.remote, "reported", path, "used", int(c.search.Path()))
 	}
 	c.claimed = path

@@ -33,7 +33,8 @@ func (e *Endpoint) refuse(r *refusal) {
 	r.now.Store(true)
 	if r.logged.CompareAndSwap(false, true) {
 		e.log.Warn(
-			"no UDP segmentation offload towards this peer, so throughput is lower: IPsec covers it, or checksum offload is off at the device",
+			"no UDP segmentation offload towards this peer, so throughput is lower: IPsec covers it, "+
+				"or checksum offload is off at the device",
 			"peer", r.peer, "address", e.Local, "error", unix.EIO)
 	}
 }
