@@ -28,6 +28,7 @@ func Check(fsys fs.FS) ([]Finding, error) {
 		t.checkTestKits(s)
 		t.checkDecoder(s)
 		t.checkGlobals(s)
+		t.checkStyle(s)
 		if under(s.dir, "dataplane") && !s.test && !isTestKit(s.dir) {
 			t.checkOrder(s)
 			t.checkPure(s)

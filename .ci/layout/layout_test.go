@@ -92,6 +92,10 @@ func TestEachRuleFails(t *testing.T) {
 		want string // path:line: and how the finding goes on
 	}{
 		{"a top-level folder", "package/nfpm.yaml", "name: x", "package:1: unexpected top-level folder"},
+		{"a long line", "vtep/x.go", "package vtep\n\n\t// " + strings.Repeat("x", 134), "vtep/x.go:3: the line has 141 columns"},
+		{"an if that assigns", "vtep/x.go", "package vtep\n\nfunc g() { if a = 1; a > 0 {} }", "vtep/x.go:3: the header has a side effect"},
+		{"a switch that calls", "vtep/x.go", "package vtep\n\nfunc g() { switch g(); {} }", "vtep/x.go:3: the header has a side effect"},
+		{"a map keyed by bool", "vtep/x.go", "package vtep\n\nvar m map[bool]int", "vtep/x.go:3: a map keyed by bool"},
 		{"cmd/internal to the daemon", "cmd/internal/agent/x.go", src("agent", "example.org/m/cmd/overlayd/names"),
 			"cmd/internal/agent/x.go:3: cmd/internal must not import cmd/overlayd/names"},
 		{"cmd/internal test to the daemon", "cmd/internal/agent/x_test.go", src("agent", "example.org/m/cmd/overlayd/config"),

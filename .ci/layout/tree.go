@@ -46,6 +46,7 @@ type source struct {
 	dir       string
 	test      bool // *_test.go
 	generated bool
+	text      string
 	fset      *token.FileSet
 	ast       *ast.File
 	imports   []imported
@@ -132,7 +133,7 @@ func (t *tree) add(p string, text []byte) {
 		t.report(s, line, "it does not parse: %v; correct the syntax", err)
 		return
 	}
-	s.ast, s.generated = file, ast.IsGenerated(file)
+	s.text, s.ast, s.generated = string(text), file, ast.IsGenerated(file)
 	for _, spec := range file.Imports {
 		importPath, _ := strconv.Unquote(spec.Path.Value) // the parser has checked it
 		name := path.Base(importPath)
