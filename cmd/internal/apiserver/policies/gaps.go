@@ -97,7 +97,7 @@ func (s *Service) Status(ctx context.Context, req *peerv1.PolicyRequest) *peerv1
 	}
 	var proposed proposal
 	if _, worker := s.Cluster.CallingWorker(ctx); !worker { // selectors would reveal labels that no policy tests
-		proposed = s.proposalOf(req)
+		proposed = proposalOf(s.Cluster.Tables().Network(req.Network), req)
 	}
 	snapshot := s.snapshot(ctx, s.worlds(proposed, false))
 	if s.Services != nil && proposed.network == nil {

@@ -19,9 +19,8 @@ import (
 // shownMatches is how many containers a match names.
 const shownMatches = 5
 
-// proposalOf returns the zero value if the request has no policies, or their network is unknown here.
-func (s *Service) proposalOf(req *peerv1.PolicyRequest) proposal {
-	n := s.Cluster.Tables().Network(req.Network)
+// proposalOf returns the policies of a request for the network n, or the zero value if n is nil.
+func proposalOf(n *statev1.Network, req *peerv1.PolicyRequest) proposal {
 	if n == nil {
 		return proposal{}
 	}
@@ -78,7 +77,7 @@ func (s *Service) review(ctx context.Context, n *statev1.Network, file *policyfi
 	for _, p := range file.Policies {
 		req.Policies = append(req.Policies, &statev1.Policy{Name: p.Name, Spec: p.Spec})
 	}
-	proposed := s.proposalOf(req)
+	proposed := proposalOf(n, req) // the replica may have lost n since the policies were stored
 	var answers survey
 	if proto.Size(req) <= maxChange {
 		answers = s.ask(ctx, req)
