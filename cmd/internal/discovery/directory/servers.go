@@ -148,7 +148,8 @@ func (s *Servers) RemoveFiles() {
 	}
 }
 
-// SetClients records each container's networks and writes its resolv.conf. records must be sorted by ID.
+// SetClients records each container's networks, and gives each Docker container its DNS front. It writes a resolv.conf only for named
+// namespaces, and removes those that are no longer needed. records must be sorted by ID.
 func (s *Servers) SetClients(records []*endpoint.Record) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

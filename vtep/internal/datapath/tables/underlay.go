@@ -129,7 +129,8 @@ func (t *Tables) SetRoutes(locals []netip.Addr, routes []*Route) {
 	t.SyncPeers()
 }
 
-// SyncPeers writes changes of the VTEPs at once. A packet that no longer fits its path would vanish uncounted until then.
+// SyncPeers writes changes of the VTEPs without waiting for Run. With an outdated entry, a packet that no longer fits its path would
+// vanish uncounted. Run repeats a failed write every retryEvery.
 func (t *Tables) SyncPeers() {
 	if t == nil {
 		return
