@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -118,6 +119,7 @@ type sampler struct {
 	addresses []netip.Addr      // of the underlay
 	holders   []string          // the devices that had these addresses
 	uplinks   map[string]string // of the last snapshot
+	socket    *os.File          // for ioctls; it stays open as long as the sampler exists
 }
 
 func (s *sampler) read(counters bool) *history.Snapshot {
@@ -229,15 +231,17 @@ func (s *sampler) readUplinks(paths []vtep.PathStatus) map[string]string {
 	if len(devices) == 0 {
 		return nil
 	}
-	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		return s.uplinks
+	if s.socket == nil {
+		fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+		if err != nil {
+			return s.uplinks
+		}
+		s.socket = os.NewFile(uintptr(fd), "ioctl socket")
 	}
-	defer unix.Close(fd)
 	for name := range devices {
 		req, err := unix.NewIfreq(name)
 		if err == nil {
-			err = unix.IoctlIfreq(fd, unix.SIOCGIFFLAGS, req)
+			err = unix.IoctlIfreq(int(s.socket.Fd()), unix.SIOCGIFFLAGS, req)
 		}
 		switch {
 		case errors.Is(err, unix.ENODEV):
