@@ -104,15 +104,16 @@ func noise(d *kerneldrops.Drop) bool {
 // add merges drops into the record, and forgets the old ones.
 func (f flows) add(drops []kerneldrops.Drop, now time.Time) {
 	maps.DeleteFunc(f, func(_, d kerneldrops.Drop) bool { return now.Sub(d.Last) > memory })
-	if len(drops) == 0 {
-		return
-	}
+	before := len(f)
 	for _, d := range drops {
 		key := flowOf(&d)
 		if was, known := f[key]; known {
 			d.Count, d.First = d.Count+was.Count, was.First
 		}
 		f[key] = d
+	}
+	if len(f) == before { // only a new flow can exceed a limit
+		return
 	}
 	kept, places := 0, map[kerneldrops.Drop]int{}
 	for _, d := range f.sorted() {
