@@ -21,6 +21,10 @@ type datagram [32 << 10]byte
 
 var datagrams = sync.Pool{New: func() any { return new(datagram) }}
 
+func socket() (int, error) {
+	return unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_ROUTE)
+}
+
 // Close closes the socket.
 func (c *Conn) Close() {
 	if c.open {
@@ -39,7 +43,7 @@ func (c *Conn) Get(req *nl.NetlinkRequest) (answer []byte, err error) {
 // change has interrupted a dump.
 func (c *Conn) Each(req *nl.NetlinkRequest, f func(message []byte)) error {
 	if !c.open {
-		fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_ROUTE)
+		fd, err := socket()
 		if err != nil {
 			return err
 		}

@@ -23,7 +23,8 @@ func linkRequest(index int32, flags int) *nl.NetlinkRequest {
 func TestSeriesOfQueries(t *testing.T) {
 	linktest.Enter(t)
 	for i := range 30 { // their dump takes several datagrams
-		linktest.Must(t, netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: fmt.Sprint("a", i)}, PeerName: fmt.Sprint("b", i)}))
+		attrs := netlink.LinkAttrs{Name: fmt.Sprint("a", i)}
+		linktest.Must(t, netlink.LinkAdd(&netlink.Veth{LinkAttrs: attrs, PeerName: fmt.Sprint("b", i)}))
 	}
 	want, err := netlink.LinkList()
 	linktest.Must(t, err)

@@ -9,6 +9,7 @@
 //	record.go    the differences between readings, and the drops, within bounds
 //	state.go     what the rules need to know about a place that has losses
 //	monitor.go   the clock: a Window for one run of doctor, and the daemon's loop
+//	lister.go    when the daemon scans for namespaces
 //	burst.go     the losses that go into the history
 //
 // A Monitor is safe for concurrent use. Each reading runs on a thread of its own, which ends with it. The package changes nothing,

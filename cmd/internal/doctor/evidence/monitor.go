@@ -14,6 +14,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/kerneldrops"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/internal/osthread"
+	"github.com/overlayd/overlayd/internal/rtnl"
 )
 
 const (
@@ -87,12 +88,14 @@ func (m *Monitor) Run(ctx context.Context) {
 	if !loop.Sleep(ctx, startDelay) {
 		return
 	}
+	namespaces := lister{scan: m.cfg.Namespaces, changes: rtnl.OpenChanges()}
+	defer namespaces.changes.Close()
 	var listAt, sweepAt time.Time
 	loop.Run(ctx, nil, func() time.Duration {
 		var listed []Namespace
 		began := time.Now()
 		if began.After(listAt) {
-			listed = m.cfg.Namespaces()
+			listed = namespaces.list(began, m.swept())
 			listAt = began.Add(min(max(3*tick/2, restPerWork*time.Since(began)), maxListAge))
 		}
 		m.mu.Lock()
@@ -106,6 +109,13 @@ func (m *Monitor) Run(ctx context.Context) {
 		m.drain()
 		return loop.UntilWhole(time.Now(), tick)
 	})
+}
+
+// swept returns how many namespaces the last sweep has reached.
+func (m *Monitor) swept() int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return len(m.known)
 }
 
 func (m *Monitor) close() {
