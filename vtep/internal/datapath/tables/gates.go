@@ -16,11 +16,11 @@ const (
 	gateShift = 4    // the low bits select the source port
 )
 
-// gate is an ordering gate; see the package comment. It fills a cache line.
+// gate is an ordering gate; see the package comment. It has no padding, because settle reads all gates twice a second, and two
+// busy flows rarely share a cache line.
 type gate struct {
 	slow atomic.Uint64 // passed to the workers by the programs
 	done atomic.Uint64 // handled by the workers
-	_    [6]uint64
 }
 
 const (
