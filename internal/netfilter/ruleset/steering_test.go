@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	lookup "github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/internal/rtnl"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
@@ -60,7 +61,10 @@ func TestSteering(t *testing.T) {
 			leaves(r.Dst.String()+" from "+r.Src.String(), "dev wlan")
 			leaves(r.Dst.String()+" ipproto tcp dport 7789", "src "+r.Src.String())
 			leaves(r.Dst.String()+" ipproto tcp dport 22", "dev cable")
-			if index, _, err := lookup.Match(lookup.Flow{Src: r.Src, Dst: r.Dst}); err != nil || index == wlan.Index {
+			var conn rtnl.Conn
+			index, _, err := lookup.Match(&conn, lookup.Flow{Src: r.Src, Dst: r.Dst})
+			conn.Close()
+			if err != nil || index == wlan.Index {
 				t.Errorf("Match does not see the host's own route to %v: %v", r.Dst, err)
 			}
 		}
