@@ -54,6 +54,7 @@ func TestLostManagerGetsNoVote(t *testing.T) {
 			b.join("b", a.init("a").Manager, a)
 			time.Sleep(delay)
 			s.cutOff(b)
+			time.Sleep(6 * time.Millisecond) // the leader looks every 5 ms for an answer, which b may have given just before the cut
 			before := fmt.Sprint(a.raft().Raft.Servers())
 			time.Sleep(10 * time.Second)
 			if after := fmt.Sprint(a.raft().Raft.Servers()); after != before {
