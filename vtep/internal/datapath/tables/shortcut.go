@@ -15,7 +15,8 @@ package tables
 //		dst_mac = to->via;                           // written only if the packet passes all checks
 //	}
 //	from = stations[vni, src_mac];
-//	if (!at_tap && (from->port != skb->ifindex || !(is_registered(src_mac, src_ip) || (from->router && is_outside(src_ip)))))
+//	owns_source = is_registered(src_mac, src_ip) || (from->router && is_outside(src_ip));
+//	if (!at_tap && (from->port != skb->ifindex || !owns_source))
 //		return NEXT;                                 // the guard rules decide; the workers have checked what the TAP delivers
 //	if ((to->filtered || from->filtered) && !bypasses(skb))   // see flows.go
 //		return NEXT;
