@@ -73,7 +73,8 @@ ip link set eth0 up
 ip netns add c1
 ip netns add c2
 echo 0 >/proc/sys/net/ipv4/ip_forward
-rm -rf /var/lib/overlayd /etc/overlayd
+# These files are a copy of the machine's, where somebody may have used overlayd. The purge would remove those leftovers too.
+rm -rf /var/lib/overlayd /etc/overlayd {/etc/cni/net.d,/opt/cni/config,/opt/cni/bin,/usr/lib/cni}/*overlayd*
 host >/out/before
 rm -f /var/lib/man-db/auto-update # or each installation updates the index of manual pages
 
