@@ -16,7 +16,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/internal/clone"
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
 	"github.com/overlayd/overlayd/controlplane/internal/replica"
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 // maxReleased limits the prefixes in one request. An endpoint has two addresses and at most 32 allowed prefixes.

@@ -26,7 +26,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/internal/replica"
 	"github.com/overlayd/overlayd/controlplane/internal/split"
 	"github.com/overlayd/overlayd/controlplane/wire"
-	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/diagnosis/health"
 	"github.com/overlayd/overlayd/internal/loop"
 )
 

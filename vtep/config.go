@@ -7,10 +7,10 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/mtu"
-	"github.com/overlayd/overlayd/internal/fdstore"
+	"github.com/overlayd/overlayd/internal/kernel/route"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
-	"github.com/overlayd/overlayd/internal/route"
-	"github.com/overlayd/overlayd/internal/watchdog"
+	"github.com/overlayd/overlayd/internal/supervise/fdstore"
+	"github.com/overlayd/overlayd/internal/supervise/watchdog"
 	"github.com/overlayd/overlayd/vtep/internal/attachment"
 	"github.com/overlayd/overlayd/vtep/internal/egress"
 )

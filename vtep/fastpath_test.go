@@ -12,7 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/internal/slowpath"
+	"github.com/overlayd/overlayd/internal/diagnosis/slowpath"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/hooks"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )

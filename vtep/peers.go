@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/overlayd/overlayd/dataplane/probe"
-	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/internal/kernel/route"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
 	"github.com/overlayd/overlayd/vtep/internal/peers"
 	"github.com/overlayd/overlayd/vtep/pathmtu"

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/overlayd/overlayd/internal/fdstore"
+	"github.com/overlayd/overlayd/internal/supervise/fdstore"
 )
 
 const (

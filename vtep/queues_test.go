@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/overlayd/overlayd/internal/fdstore"
-	"github.com/overlayd/overlayd/internal/fdstore/fdstoretest"
+	"github.com/overlayd/overlayd/internal/supervise/fdstore"
+	"github.com/overlayd/overlayd/internal/supervise/fdstore/fdstoretest"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/dataplane/forward"
-	"github.com/overlayd/overlayd/internal/fdstore"
 	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/internal/supervise/fdstore"
 )
 
 // With Config.Store, packets wait in the TAPs and sockets while no process runs. The old process calls drain, ends Run

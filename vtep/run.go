@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/overlayd/overlayd/internal/loop"
-	"github.com/overlayd/overlayd/internal/watchdog"
+	"github.com/overlayd/overlayd/internal/supervise/watchdog"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 

@@ -21,7 +21,7 @@ import (
 	"github.com/overlayd/overlayd/bench/report"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 // pace is a set of defaults for --rounds, --duration and --warmup.

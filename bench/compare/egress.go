@@ -9,7 +9,7 @@ import (
 	"github.com/overlayd/overlayd/bench/load"
 	"github.com/overlayd/overlayd/bench/report"
 	"github.com/overlayd/overlayd/bench/testbed"
-	"github.com/overlayd/overlayd/internal/benchhost"
+	"github.com/overlayd/overlayd/internal/lab/benchhost"
 	"github.com/overlayd/overlayd/vtep/hostnet"
 )
 

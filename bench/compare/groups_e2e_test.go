@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/overlayd/overlayd/bench/load"
-	"github.com/overlayd/overlayd/internal/benchhost"
+	"github.com/overlayd/overlayd/internal/lab/benchhost"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )

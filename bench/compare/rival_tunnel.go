@@ -13,7 +13,7 @@ import (
 
 	"github.com/overlayd/overlayd/bench/load"
 	"github.com/overlayd/overlayd/bench/testbed"
-	"github.com/overlayd/overlayd/internal/benchhost"
+	"github.com/overlayd/overlayd/internal/lab/benchhost"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/overlayd/overlayd/bench/load"
-	"github.com/overlayd/overlayd/internal/benchhost"
+	"github.com/overlayd/overlayd/internal/lab/benchhost"
 )
 
 // probeWireGuard creates a device in a temporary namespace. The version is the kernel's.

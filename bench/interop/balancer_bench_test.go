@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/internal/ctflow"
+	"github.com/overlayd/overlayd/internal/netfilter/ctflow"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )

@@ -24,7 +24,7 @@ import (
 	"github.com/overlayd/overlayd/bench/internal/doctortest"
 	lab "github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/internal/faults"
+	"github.com/overlayd/overlayd/internal/lab/faults"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )

@@ -23,7 +23,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	lab "github.com/overlayd/overlayd/bench/testbed"
-	"github.com/overlayd/overlayd/internal/nft"
+	"github.com/overlayd/overlayd/internal/netfilter/nft"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )

@@ -18,7 +18,7 @@ import (
 	"testing"
 
 	"github.com/overlayd/overlayd/bench/internal/programtest"
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/text/printable"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 

@@ -18,8 +18,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/bench/testbed"
-	"github.com/overlayd/overlayd/internal/page"
-	"github.com/overlayd/overlayd/internal/userns"
+	"github.com/overlayd/overlayd/internal/lab/userns"
+	"github.com/overlayd/overlayd/internal/text/page"
 )
 
 // Command returns the "lab" command and its subcommands.

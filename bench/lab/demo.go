@@ -12,7 +12,7 @@ import (
 	"github.com/overlayd/overlayd/bench/engine"
 	"github.com/overlayd/overlayd/bench/load"
 	"github.com/overlayd/overlayd/bench/testbed"
-	"github.com/overlayd/overlayd/internal/page"
+	"github.com/overlayd/overlayd/internal/text/page"
 )
 
 // Traffic parameters.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/overlayd/overlayd/internal/page"
+	"github.com/overlayd/overlayd/internal/text/page"
 )
 
 // printCommand prints a command with its host and the elapsed time.

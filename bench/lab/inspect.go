@@ -13,7 +13,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/loop"
-	"github.com/overlayd/overlayd/internal/page"
+	"github.com/overlayd/overlayd/internal/text/page"
 )
 
 // balanceTimeout limits the wait for counters to balance. Frames may be in flight while they are read.

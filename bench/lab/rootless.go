@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overlayd/overlayd/bench/testbed"
-	"github.com/overlayd/overlayd/internal/userns"
+	"github.com/overlayd/overlayd/internal/lab/userns"
 )
 
 // sharedSpace holds all labs that a user without root has brought up. It lasts as long as one of them is up.

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/internal/benchhost"
+	"github.com/overlayd/overlayd/internal/lab/benchhost"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 

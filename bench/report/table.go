@@ -10,7 +10,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/overlayd/overlayd/internal/columns"
+	"github.com/overlayd/overlayd/internal/text/columns"
 )
 
 // lineWidth is the column at which text wraps.

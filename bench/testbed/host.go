@@ -9,7 +9,7 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/internal/osthread"
+	"github.com/overlayd/overlayd/internal/kernel/osthread"
 )
 
 // Start starts a command with the host's network namespace and hostname. It shares this process's mounts.

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/internal/nsfile"
+	"github.com/overlayd/overlayd/internal/kernel/nsfile"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/dataplane/mtu"
-	"github.com/overlayd/overlayd/internal/yamlfile"
+	"github.com/overlayd/overlayd/internal/text/yamlfile"
 )
 
 // Scenario describes a lab. Load and Parse fill in defaults and validate it. Up does the same for a Scenario built in

@@ -10,7 +10,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/mtu"
-	"github.com/overlayd/overlayd/internal/lazyregexp"
+	"github.com/overlayd/overlayd/internal/text/lazyregexp"
 )
 
 // RouterName is the name of the router among the namespaces of a lab.

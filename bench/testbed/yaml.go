@@ -4,8 +4,8 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/overlayd/overlayd/internal/lazyregexp"
-	"github.com/overlayd/overlayd/internal/yamlfile"
+	"github.com/overlayd/overlayd/internal/text/lazyregexp"
+	"github.com/overlayd/overlayd/internal/text/yamlfile"
 )
 
 // decoder reads scenarios.

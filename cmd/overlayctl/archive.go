@@ -16,8 +16,8 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/durable"
-	"github.com/overlayd/overlayd/internal/clusterversion"
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/text/printable"
+	"github.com/overlayd/overlayd/internal/version/clusterversion"
 )
 
 func (a *app) backupCommand() *cobra.Command {

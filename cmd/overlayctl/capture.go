@@ -19,7 +19,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/overlayctl/pcapng"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 // filterWords are the keywords that can start a filter.

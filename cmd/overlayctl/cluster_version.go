@@ -8,7 +8,7 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/internal/clusterversion"
+	"github.com/overlayd/overlayd/internal/version/clusterversion"
 )
 
 func (a *app) clusterInspectCommand() *cobra.Command {

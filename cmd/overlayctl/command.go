@@ -20,9 +20,9 @@ import (
 	"github.com/overlayd/overlayd/bench/lab"
 	"github.com/overlayd/overlayd/cmd/internal/learn"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/internal/clusterversion"
-	"github.com/overlayd/overlayd/internal/number"
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/text/number"
+	"github.com/overlayd/overlayd/internal/text/printable"
+	"github.com/overlayd/overlayd/internal/version/clusterversion"
 )
 
 // The exit codes.

@@ -17,7 +17,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/docker/migrate"
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 // dockerMigrate is one run of `overlayctl docker migrate`.

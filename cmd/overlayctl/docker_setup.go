@@ -19,8 +19,8 @@ import (
 	docker "github.com/overlayd/overlayd/cmd/internal/docker/plugin"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/kernel/route"
 	"github.com/overlayd/overlayd/internal/loop"
-	"github.com/overlayd/overlayd/internal/route"
 )
 
 // bootTime is how long a setup with a token waits for the daemon and the engine, which cloud-init may just have installed.

@@ -23,7 +23,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/rules"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 // errLoss exits with exitFailure without a message. The command has already printed its result.

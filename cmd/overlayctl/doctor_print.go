@@ -7,8 +7,8 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/merge"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/internal/lazyregexp"
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/text/lazyregexp"
+	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 // commandToRun matches the commands of a fix that are too long for a line of prose.

@@ -13,8 +13,8 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/api/apitest"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/internal/columns"
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/text/columns"
+	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 // odd is a name with overlayctl's own colour, other C0 controls, DEL, a C1 control and a bidirectional override.

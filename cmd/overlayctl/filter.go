@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/overlayd/overlayd/internal/number"
+	"github.com/overlayd/overlayd/internal/text/number"
 )
 
 // filter selects the rows of a listing. It is a pflag.Value.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/learn"
 	"github.com/overlayd/overlayd/controlplane"
-	"github.com/overlayd/overlayd/internal/lazyregexp"
-	"github.com/overlayd/overlayd/internal/userns"
+	"github.com/overlayd/overlayd/internal/lab/userns"
+	"github.com/overlayd/overlayd/internal/text/lazyregexp"
 )
 
 func main() {

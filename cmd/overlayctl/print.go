@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/overlayd/overlayd/internal/columns"
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/text/columns"
+	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 // column is one column of a table.

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/internal/portspec"
+	"github.com/overlayd/overlayd/internal/text/portspec"
 )
 
 const (

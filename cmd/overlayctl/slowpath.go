@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/internal/slowpath"
+	"github.com/overlayd/overlayd/internal/diagnosis/slowpath"
 )
 
 // slowPathSummary returns the data of slowPathLines, for -o json.

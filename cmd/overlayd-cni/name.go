@@ -5,7 +5,7 @@ import (
 	"encoding/hex"
 	"strings"
 
-	"github.com/overlayd/overlayd/internal/lazyregexp"
+	"github.com/overlayd/overlayd/internal/text/lazyregexp"
 )
 
 const (

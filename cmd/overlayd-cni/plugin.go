@@ -20,7 +20,7 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/internal/portspec"
+	"github.com/overlayd/overlayd/internal/text/portspec"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/kube"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 const usage = `overlayd-kube runs in the pods of docs/deploy/kubernetes.yaml: see docs/kubernetes.md.

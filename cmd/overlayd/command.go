@@ -14,9 +14,9 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/internal/handover"
-	"github.com/overlayd/overlayd/internal/number"
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/supervise/handover"
+	"github.com/overlayd/overlayd/internal/text/number"
+	"github.com/overlayd/overlayd/internal/text/printable"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/hostnet"
 )

@@ -17,11 +17,11 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/discovery/catalog"
 	"github.com/overlayd/overlayd/controlplane"
 	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/diagnosis/health"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/internal/netfilter/forward"
+	"github.com/overlayd/overlayd/internal/netfilter/nft"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
-	"github.com/overlayd/overlayd/internal/nft"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/apiserver/hostbench"
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/text/printable"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/hostnet"
 	"github.com/overlayd/overlayd/vtep/link"

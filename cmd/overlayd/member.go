@@ -29,8 +29,8 @@ import (
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/consensus"
-	"github.com/overlayd/overlayd/internal/vxlans"
-	"github.com/overlayd/overlayd/internal/watchdog"
+	"github.com/overlayd/overlayd/internal/kernel/vxlans"
+	"github.com/overlayd/overlayd/internal/supervise/watchdog"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 

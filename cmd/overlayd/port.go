@@ -9,7 +9,7 @@ import (
 	"slices"
 	"syscall"
 
-	"github.com/overlayd/overlayd/internal/vxlans"
+	"github.com/overlayd/overlayd/internal/kernel/vxlans"
 	"github.com/overlayd/overlayd/vtep"
 )
 

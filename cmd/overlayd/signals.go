@@ -7,7 +7,7 @@ import (
 	"os/signal"
 	"syscall"
 
-	"github.com/overlayd/overlayd/internal/fdstore"
+	"github.com/overlayd/overlayd/internal/supervise/fdstore"
 )
 
 // untilSignal returns a context that ends after SIGTERM or SIGINT. A second signal ends the process at once.

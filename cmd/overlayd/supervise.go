@@ -8,7 +8,7 @@ import (
 	"os/signal"
 	"syscall"
 
-	"github.com/overlayd/overlayd/internal/handover"
+	"github.com/overlayd/overlayd/internal/supervise/handover"
 )
 
 // supervise runs this program again as the daemon, with the same arguments.

@@ -8,8 +8,8 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/agent/uplink"
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/controlplane"
+	"github.com/overlayd/overlayd/internal/kernel/route"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
-	"github.com/overlayd/overlayd/internal/route"
 )
 
 // newUplinks returns the tracker of the allowed underlay, which it applies to tun. cp is nil without a control plane.

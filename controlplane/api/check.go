@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/kernel/route"
 	"github.com/overlayd/overlayd/internal/policy"
-	"github.com/overlayd/overlayd/internal/portspec"
-	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/internal/text/portspec"
 )
 
 // Each check in this file returns an Invalid error that names the first invalid field. On success it leaves the request

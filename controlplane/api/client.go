@@ -19,7 +19,7 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1/overlaydv1connect"
-	"github.com/overlayd/overlayd/internal/clusterversion"
+	"github.com/overlayd/overlayd/internal/version/clusterversion"
 )
 
 // maxAnswer limits one message from the daemon, in bytes. A full FDB page is about a tenth of this size.

@@ -1,6 +1,6 @@
 package api
 
-import "github.com/overlayd/overlayd/internal/portspec"
+import "github.com/overlayd/overlayd/internal/text/portspec"
 
 // ParseHostPort parses [ADDRESS:]PORT[/PROTOCOL]. It also accepts the ParsePublished form, which listings show.
 //

@@ -3,7 +3,7 @@ package api
 import (
 	"fmt"
 
-	"github.com/overlayd/overlayd/internal/portspec"
+	"github.com/overlayd/overlayd/internal/text/portspec"
 )
 
 // PublishedPort maps a host port to an endpoint port.

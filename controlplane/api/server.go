@@ -15,7 +15,7 @@ import (
 	"golang.org/x/net/netutil"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1/overlaydv1connect"
-	"github.com/overlayd/overlayd/internal/clusterversion"
+	"github.com/overlayd/overlayd/internal/version/clusterversion"
 )
 
 // Server answers the API for one node.

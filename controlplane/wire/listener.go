@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/overlayd/overlayd/internal/holders"
+	"github.com/overlayd/overlayd/internal/kernel/holders"
 	"github.com/overlayd/overlayd/internal/loop"
 )
 

@@ -3,7 +3,7 @@ package guard
 import (
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/forward"
-	"github.com/overlayd/overlayd/internal/nft"
+	"github.com/overlayd/overlayd/internal/netfilter/nft"
 )
 
 func once[T any](f func(*Keeper) (T, error)) (T, error) {

@@ -10,6 +10,6 @@
 // transaction, so there is no moment without rules. The counters last as long as the namespace.
 //
 // Functions act on the network namespace of the calling thread, which the caller has locked. Any goroutine may call
-// them, one at a time for each namespace. The package starts no goroutines. It imports dataplane and internal/nft,
+// them, one at a time for each namespace. The package starts no goroutines. It imports dataplane and internal/netfilter/nft,
 // and nothing else of this module. Linux only.
 package guard

@@ -1,6 +1,6 @@
 package hostnet
 
-import "github.com/overlayd/overlayd/internal/hostfacts"
+import "github.com/overlayd/overlayd/internal/diagnosis/hostfacts"
 
 // ReadNeighbors returns the tables of IPv4 and IPv6.
 //

@@ -9,7 +9,7 @@
 //
 // The rules are parts of package hostrules. Host.Run checks every half minute. It starts one goroutine that restores the
 // rules and one that looks for duplicate addresses. Any goroutine may call the other methods. Functions act in the network
-// namespace of the process, and ReadTracking in that of the calling thread. The package imports internal/fix, internal/health,
-// internal/hostfacts, internal/loop, vtep/hostrules, internal/nft, dataplane/header, vtep/underlay and vtep/link of this module,
-// and nothing else. Linux only.
+// namespace of the process, and ReadTracking in that of the calling thread. The package imports internal/diagnosis/fix,
+// internal/diagnosis/health, internal/diagnosis/hostfacts, internal/loop, vtep/hostrules, internal/netfilter/nft, dataplane/header,
+// vtep/underlay and vtep/link of this module, and nothing else. Linux only.
 package hostnet

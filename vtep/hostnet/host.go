@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overlayd/overlayd/internal/health"
-	"github.com/overlayd/overlayd/internal/hostfacts"
+	"github.com/overlayd/overlayd/internal/diagnosis/health"
+	"github.com/overlayd/overlayd/internal/diagnosis/hostfacts"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep/hostrules"
 )

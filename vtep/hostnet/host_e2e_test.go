@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/overlayd/overlayd/internal/hostfacts"
+	"github.com/overlayd/overlayd/internal/diagnosis/hostfacts"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 

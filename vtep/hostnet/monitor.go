@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overlayd/overlayd/internal/fix"
-	"github.com/overlayd/overlayd/internal/health"
-	"github.com/overlayd/overlayd/internal/hostfacts"
+	"github.com/overlayd/overlayd/internal/diagnosis/fix"
+	"github.com/overlayd/overlayd/internal/diagnosis/health"
+	"github.com/overlayd/overlayd/internal/diagnosis/hostfacts"
 )
 
 // Finding is a problem of the host's network.

@@ -3,7 +3,7 @@ package hostrules
 import (
 	"github.com/google/nftables/expr"
 
-	"github.com/overlayd/overlayd/internal/nft"
+	"github.com/overlayd/overlayd/internal/netfilter/nft"
 )
 
 // Is matches a meta value of the packet.

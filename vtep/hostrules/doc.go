@@ -5,6 +5,6 @@
 // the last part deletes the table.
 //
 // Any goroutine may use a Table. Table.Run restores what other programs remove, and the goroutine "nftables watch" wakes it.
-// Functions act in the network namespace of the process. The package imports internal/health, internal/loop and
-// internal/nft of this module, and nothing else. Linux only.
+// Functions act in the network namespace of the process. The package imports internal/diagnosis/health, internal/loop and
+// internal/netfilter/nft of this module, and nothing else. Linux only.
 package hostrules

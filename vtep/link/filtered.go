@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/overlayd/overlayd/internal/procfile"
+	"github.com/overlayd/overlayd/internal/kernel/procfile"
 )
 
 // FilteredBySource returns the number of packets that rp_filter has dropped in this process's network namespace

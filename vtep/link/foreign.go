@@ -8,7 +8,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"github.com/overlayd/overlayd/internal/nldump"
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 )
 
 // ForeignUplinks lists the namespace's default routes through devices that another program provided: physical devices,

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/overlayd/overlayd/internal/procfile"
+	"github.com/overlayd/overlayd/internal/kernel/procfile"
 )
 
 // borrowed is the value of a forwarding sysctl that is on only for overlayd's containers. Any non-zero value enables

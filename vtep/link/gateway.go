@@ -9,7 +9,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"github.com/overlayd/overlayd/internal/nldump"
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 )
 
 // The gateway interface is a veth into the sandbox, like a container's. The host routes through it, so it needs its own

@@ -13,8 +13,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"github.com/overlayd/overlayd/internal/holders"
-	"github.com/overlayd/overlayd/internal/vxlans"
+	"github.com/overlayd/overlayd/internal/kernel/holders"
+	"github.com/overlayd/overlayd/internal/kernel/vxlans"
 )
 
 // DeviceOwner describes a device for an error message. For a TAP it names the processes that hold it, as in `a TAP that

@@ -11,7 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/internal/nldump"
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 )
 
 // A container may have several interfaces on one network. By default the kernel sends all traffic for the subnet

@@ -10,7 +10,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/internal/nldump"
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 )
 
 // Uplink returns the device and MTU of the IPv4 default route, or else of the IPv6 one. The name is "" if there is

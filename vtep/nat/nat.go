@@ -6,8 +6,8 @@ import (
 	"github.com/google/nftables"
 
 	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/internal/netfilter/nft"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
-	"github.com/overlayd/overlayd/internal/nft"
 )
 
 // DevicePrefix is the name prefix of gateway interfaces. The VNI follows.

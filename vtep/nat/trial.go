@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/dataplane/forward"
-	"github.com/overlayd/overlayd/internal/firewall"
+	"github.com/overlayd/overlayd/internal/netfilter/firewall"
 )
 
 // Packet is the first packet of a connection that the host routes.

@@ -5,5 +5,5 @@
 // frame per call and works with any TUN/TAP driver. It is the fallback and the benchmark baseline.
 //
 // The package starts no goroutines, and leaves waiting to package poll. A Queue has one reader, and writes must be
-// serialised. The package imports dataplane and internal/fdstore. Linux only.
+// serialised. The package imports dataplane and internal/supervise/fdstore. Linux only.
 package tap

@@ -8,5 +8,5 @@
 // size. IP_RECVERR makes the kernel report a full device queue as ENOBUFS instead of dropping silently.
 //
 // The package starts no goroutines. A Receiver and a Sender belong to one goroutine each; the sockets of an
-// Endpoint are shared by all Senders. It imports dataplane, vtep/inject and internal/fdstore. Linux only.
+// Endpoint are shared by all Senders. It imports dataplane, vtep/inject and internal/supervise/fdstore. Linux only.
 package underlay

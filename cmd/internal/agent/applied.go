@@ -9,7 +9,7 @@ import (
 	"os"
 
 	"github.com/overlayd/overlayd/controlplane/durable"
-	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/diagnosis/health"
 )
 
 var appliedCheck = &health.Check{

@@ -16,7 +16,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/agent/ipam"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/diagnosis/health"
 	"github.com/overlayd/overlayd/vtep"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/agent/keyexchange"
 	"github.com/overlayd/overlayd/controlplane/state"
-	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/diagnosis/health"
 	"github.com/overlayd/overlayd/vtep"
 )
 

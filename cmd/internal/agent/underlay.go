@@ -8,8 +8,8 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
-	"github.com/overlayd/overlayd/internal/health"
-	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/internal/diagnosis/health"
+	"github.com/overlayd/overlayd/internal/kernel/route"
 	"github.com/overlayd/overlayd/vtep"
 )
 

@@ -2,7 +2,7 @@ package convert
 
 import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/internal/slowpath"
+	"github.com/overlayd/overlayd/internal/diagnosis/slowpath"
 )
 
 // SlowPath renders a reason. It returns nil for the zero Reason.

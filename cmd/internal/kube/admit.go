@@ -15,8 +15,8 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/kube/netpol"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/internal/ctflow"
 	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/internal/netfilter/ctflow"
 )
 
 const (

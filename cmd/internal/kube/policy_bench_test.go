@@ -34,10 +34,10 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/netpolicy"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1/overlaydv1connect"
-	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/diagnosis/health"
 	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/internal/netfilter/nft"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
-	"github.com/overlayd/overlayd/internal/nft"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 

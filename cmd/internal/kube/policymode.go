@@ -13,7 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/overlayd/overlayd/cmd/internal/cni/cniconf"
-	"github.com/overlayd/overlayd/internal/firewall"
+	"github.com/overlayd/overlayd/internal/netfilter/firewall"
 )
 
 // policyMode says what becomes of NetworkPolicies. The values are a stored format.

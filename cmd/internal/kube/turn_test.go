@@ -8,7 +8,7 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/internal/handover"
+	"github.com/overlayd/overlayd/internal/supervise/handover"
 )
 
 func TestTurns(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overlayd/overlayd/cmd/internal/learn/lesson"
-	"github.com/overlayd/overlayd/internal/page"
+	"github.com/overlayd/overlayd/internal/text/page"
 )
 
 // Command is "learn" with its subcommands.

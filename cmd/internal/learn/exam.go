@@ -19,7 +19,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/learn/exam"
 	"github.com/overlayd/overlayd/cmd/internal/learn/lesson"
 	"github.com/overlayd/overlayd/cmd/internal/learn/scene"
-	"github.com/overlayd/overlayd/internal/page"
+	"github.com/overlayd/overlayd/internal/text/page"
 )
 
 // examFlags choose the exams of a class.

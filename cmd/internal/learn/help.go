@@ -11,7 +11,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/learn/lesson"
 	"github.com/overlayd/overlayd/cmd/internal/learn/scene"
-	"github.com/overlayd/overlayd/internal/page"
+	"github.com/overlayd/overlayd/internal/text/page"
 )
 
 // helpCommand is behind the shell function help. It leaves out the tools of other lessons.

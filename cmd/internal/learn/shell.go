@@ -18,9 +18,9 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/learn/ownvtep"
 	"github.com/overlayd/overlayd/cmd/internal/learn/scene"
 	"github.com/overlayd/overlayd/cmd/internal/learn/tools"
-	"github.com/overlayd/overlayd/internal/page"
-	"github.com/overlayd/overlayd/internal/printable"
-	"github.com/overlayd/overlayd/internal/userns"
+	"github.com/overlayd/overlayd/internal/lab/userns"
+	"github.com/overlayd/overlayd/internal/text/page"
+	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 const (

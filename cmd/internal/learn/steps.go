@@ -13,9 +13,9 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/learn/lesson"
 	"github.com/overlayd/overlayd/cmd/internal/learn/scene"
+	"github.com/overlayd/overlayd/internal/lab/userns"
 	"github.com/overlayd/overlayd/internal/loop"
-	"github.com/overlayd/overlayd/internal/page"
-	"github.com/overlayd/overlayd/internal/userns"
+	"github.com/overlayd/overlayd/internal/text/page"
 )
 
 const watchInterval = 2 * time.Second

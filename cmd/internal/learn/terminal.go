@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/internal/userns"
+	"github.com/overlayd/overlayd/internal/lab/userns"
 )
 
 // play runs the shell of a lesson. A command that needs a new lab ends the space and names the lesson to go on with. Every

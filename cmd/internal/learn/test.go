@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overlayd/overlayd/cmd/internal/learn/lesson"
-	"github.com/overlayd/overlayd/internal/page"
-	"github.com/overlayd/overlayd/internal/printable"
-	"github.com/overlayd/overlayd/internal/userns"
+	"github.com/overlayd/overlayd/internal/lab/userns"
+	"github.com/overlayd/overlayd/internal/text/page"
+	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 func testCommand() *cobra.Command {

@@ -11,8 +11,8 @@ import (
 	"github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/cmd/internal/learn/scene"
 	"github.com/overlayd/overlayd/cmd/internal/learn/wire"
-	"github.com/overlayd/overlayd/internal/page"
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/text/page"
+	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 const wireRecorder = "wire"

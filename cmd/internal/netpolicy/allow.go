@@ -13,7 +13,7 @@ import (
 
 	"github.com/overlayd/overlayd/internal/policy"
 	"github.com/overlayd/overlayd/internal/policy/coverage"
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 // request is a denied packet that an operator wants to allow. The fix for it opens one port between the two ends and their replicas. It

@@ -146,7 +146,7 @@ func (s *source) findMessages(n ast.Node) {
 			add(n.Args[0], strings.ToUpper(m[1]))
 		}
 	case *ast.CompositeLit:
-		if !strings.HasSuffix(s.TypeOf(n).String(), module+"internal/health.Check") {
+		if !strings.HasSuffix(s.TypeOf(n).String(), module+"internal/diagnosis/health.Check") {
 			return
 		}
 		fields := map[string]ast.Expr{}

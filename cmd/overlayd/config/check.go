@@ -13,9 +13,9 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/dataplane/mtu"
-	"github.com/overlayd/overlayd/internal/lazyregexp"
-	"github.com/overlayd/overlayd/internal/route"
-	"github.com/overlayd/overlayd/internal/yamlfile"
+	"github.com/overlayd/overlayd/internal/kernel/route"
+	"github.com/overlayd/overlayd/internal/text/lazyregexp"
+	"github.com/overlayd/overlayd/internal/text/yamlfile"
 )
 
 const (

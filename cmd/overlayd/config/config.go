@@ -11,7 +11,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/mtu"
-	"github.com/overlayd/overlayd/internal/yamlfile"
+	"github.com/overlayd/overlayd/internal/text/yamlfile"
 )
 
 // Default values of the configuration keys.

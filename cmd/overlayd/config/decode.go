@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
-	"github.com/overlayd/overlayd/internal/yamlfile"
+	"github.com/overlayd/overlayd/internal/text/yamlfile"
 )
 
 // decoder reads the file and the flags.

@@ -6,8 +6,8 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/internal/diagnosis/slowpath"
 	"github.com/overlayd/overlayd/internal/policy/coverage"
-	"github.com/overlayd/overlayd/internal/slowpath"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/hostnet"
 	"github.com/overlayd/overlayd/vtep/pathmtu"

@@ -19,7 +19,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
 	"github.com/overlayd/overlayd/controlplane/internal/replica"
 	"github.com/overlayd/overlayd/controlplane/state"
-	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/diagnosis/health"
 	"github.com/overlayd/overlayd/internal/loop"
 )
 

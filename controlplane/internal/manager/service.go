@@ -20,7 +20,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/identity"
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
-	"github.com/overlayd/overlayd/internal/clusterversion"
+	"github.com/overlayd/overlayd/internal/version/clusterversion"
 )
 
 const (

@@ -16,7 +16,7 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/internal/clusterversion"
+	"github.com/overlayd/overlayd/internal/version/clusterversion"
 )
 
 // Protocols on the control port, as TLS application protocols (RFC 7301).

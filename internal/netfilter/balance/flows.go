@@ -7,7 +7,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/internal/nft"
+	"github.com/overlayd/overlayd/internal/netfilter/nft"
 )
 
 // A translated connection breaks where conntrack forgets it, or calls one of its segments invalid. A direct connection survives

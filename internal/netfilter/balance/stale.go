@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/internal/ctflow"
+	"github.com/overlayd/overlayd/internal/netfilter/ctflow"
 )
 
 // Strands reports whether flows that began under old may now be pinned to the wrong replica.

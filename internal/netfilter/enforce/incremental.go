@@ -3,7 +3,7 @@ package enforce
 import (
 	"net/netip"
 
-	"github.com/overlayd/overlayd/internal/nft"
+	"github.com/overlayd/overlayd/internal/netfilter/nft"
 	"github.com/overlayd/overlayd/internal/policy"
 )
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/google/nftables"
 
-	"github.com/overlayd/overlayd/internal/firewall"
+	"github.com/overlayd/overlayd/internal/netfilter/firewall"
 )
 
 // ErrNoIptables means that the host lacks the program for a table that needs a change.

@@ -12,8 +12,8 @@ import (
 
 	"github.com/google/nftables"
 
-	"github.com/overlayd/overlayd/internal/firewall"
-	"github.com/overlayd/overlayd/internal/fix"
+	"github.com/overlayd/overlayd/internal/diagnosis/fix"
+	"github.com/overlayd/overlayd/internal/netfilter/firewall"
 )
 
 // Keeper maintains the chain in each filter table of iptables. The chain outlives the process.

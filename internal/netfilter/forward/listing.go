@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/overlayd/overlayd/internal/lazyregexp"
+	"github.com/overlayd/overlayd/internal/text/lazyregexp"
 )
 
 // listing is a filter table, as `iptables -S` prints it.

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/overlayd/overlayd/internal/fix"
-	"github.com/overlayd/overlayd/internal/lazyregexp"
+	"github.com/overlayd/overlayd/internal/diagnosis/fix"
+	"github.com/overlayd/overlayd/internal/text/lazyregexp"
 )
 
 const chain = "OVERLAYD-FORWARD"

@@ -10,11 +10,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/diagnosis/health"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/internal/netfilter/balance"
 	"github.com/overlayd/overlayd/internal/netfilter/enforce"
-	"github.com/overlayd/overlayd/internal/nft"
+	"github.com/overlayd/overlayd/internal/netfilter/nft"
 	"github.com/overlayd/overlayd/internal/policy"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/internal/ctflow"
+	"github.com/overlayd/overlayd/internal/netfilter/ctflow"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 

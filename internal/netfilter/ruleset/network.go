@@ -8,7 +8,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/internal/nft"
+	"github.com/overlayd/overlayd/internal/netfilter/nft"
 )
 
 // The drop reasons of these rules, by their names in `overlayctl drops`. Each is the suffix of a counter.

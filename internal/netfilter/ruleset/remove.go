@@ -7,8 +7,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/internal/nft"
-	lookup "github.com/overlayd/overlayd/internal/route"
+	lookup "github.com/overlayd/overlayd/internal/kernel/route"
+	"github.com/overlayd/overlayd/internal/netfilter/nft"
 )
 
 func allParts(part) bool { return true }

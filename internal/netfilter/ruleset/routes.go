@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	lookup "github.com/overlayd/overlayd/internal/route"
+	lookup "github.com/overlayd/overlayd/internal/kernel/route"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/internal/nldump"
-	lookup "github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
+	lookup "github.com/overlayd/overlayd/internal/kernel/route"
 )
 
 // defaultMetric6 is the metric of an IPv6 route that was added without one.

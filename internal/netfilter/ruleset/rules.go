@@ -10,7 +10,7 @@ import (
 	"github.com/google/nftables/expr"
 
 	"github.com/overlayd/overlayd/internal/netfilter/balance"
-	"github.com/overlayd/overlayd/internal/nft"
+	"github.com/overlayd/overlayd/internal/netfilter/nft"
 )
 
 // rules returns the desired table, with the parts for which include is true. Each rule has a comment, which `overlayctl explain`

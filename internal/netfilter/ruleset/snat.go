@@ -8,7 +8,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/internal/nft"
+	"github.com/overlayd/overlayd/internal/netfilter/nft"
 )
 
 // A game or SIP server announces itself from the port on which it listens. Its peers then use the port that they saw.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/overlayd/overlayd/internal/netfilter/balance"
 	"github.com/overlayd/overlayd/internal/netfilter/enforce"
-	"github.com/overlayd/overlayd/internal/nft"
+	"github.com/overlayd/overlayd/internal/netfilter/nft"
 )
 
 // DevicePrefix is the name prefix of gateway interfaces. The VNI follows.

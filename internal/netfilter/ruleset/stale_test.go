@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/internal/ctflow"
+	"github.com/overlayd/overlayd/internal/netfilter/ctflow"
 )
 
 // flow returns a UDP flow: from, to, and both as the receiver sees them.

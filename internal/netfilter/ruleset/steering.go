@@ -7,7 +7,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	lookup "github.com/overlayd/overlayd/internal/route"
+	lookup "github.com/overlayd/overlayd/internal/kernel/route"
 )
 
 // lastSteeringPriority is the priority of the steering rules on a host without rules of other programs.

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	lookup "github.com/overlayd/overlayd/internal/route"
-	"github.com/overlayd/overlayd/internal/rtnl"
+	lookup "github.com/overlayd/overlayd/internal/kernel/route"
+	"github.com/overlayd/overlayd/internal/kernel/rtnl"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 

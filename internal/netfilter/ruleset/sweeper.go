@@ -10,10 +10,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overlayd/overlayd/internal/ctflow"
-	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/diagnosis/health"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/internal/netfilter/balance"
+	"github.com/overlayd/overlayd/internal/netfilter/ctflow"
 )
 
 // sweepAgain is the pause after a sweep that has failed.

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/overlayd/overlayd/internal/policy"
-	"github.com/overlayd/overlayd/internal/yamlfile"
+	"github.com/overlayd/overlayd/internal/text/yamlfile"
 )
 
 // A comma separates peers, and a space separates exceptions. So `A except B, C` allows C, although it reads as a second exception.

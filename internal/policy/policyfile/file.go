@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/overlayd/overlayd/internal/lazyregexp"
 	"github.com/overlayd/overlayd/internal/policy"
-	"github.com/overlayd/overlayd/internal/yamlfile"
+	"github.com/overlayd/overlayd/internal/text/lazyregexp"
+	"github.com/overlayd/overlayd/internal/text/yamlfile"
 )
 
 // MaxSpec bounds the stored form of one policy, in bytes.

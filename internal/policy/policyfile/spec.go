@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/internal/policy"
-	"github.com/overlayd/overlayd/internal/yamlfile"
+	"github.com/overlayd/overlayd/internal/text/yamlfile"
 )
 
 // The modes of a policy.

@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
-	"github.com/overlayd/overlayd/internal/fdstore"
-	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/diagnosis/health"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
+	"github.com/overlayd/overlayd/internal/supervise/fdstore"
 )
 
 // Endpoint is a container's interface, or the host's gateway interface, on one network. The Egress keeps its slices.

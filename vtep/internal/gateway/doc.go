@@ -5,5 +5,5 @@
 // interface. It changes only the destination MAC address. Packets for the bridge's own addresses stay with the bridge.
 //
 // Apply acts in the network namespace of the calling thread. There are no goroutines. The package imports
-// dataplane/addr and internal/nft of this module, and nothing else. Linux only.
+// dataplane/addr and internal/netfilter/nft of this module, and nothing else. Linux only.
 package gateway

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/internal/fdstore/fdstoretest"
+	"github.com/overlayd/overlayd/internal/supervise/fdstore/fdstoretest"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/fdb"
 	"github.com/overlayd/overlayd/dataplane/seal"
-	"github.com/overlayd/overlayd/internal/fdstore"
+	"github.com/overlayd/overlayd/internal/supervise/fdstore"
 )
 
 // Receiving keys pass to the next process with their replay windows, so that it can decrypt the datagrams queued in the

@@ -8,7 +8,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/fdb"
 	"github.com/overlayd/overlayd/dataplane/seal"
-	"github.com/overlayd/overlayd/internal/fdstore/fdstoretest"
+	"github.com/overlayd/overlayd/internal/supervise/fdstore/fdstoretest"
 )
 
 func TestRestart(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/header"
-	"github.com/overlayd/overlayd/internal/slowpath"
+	"github.com/overlayd/overlayd/internal/diagnosis/slowpath"
 )
 
 // protected returns an error if an IPsec policy covers packets between local and peer, in either direction, because

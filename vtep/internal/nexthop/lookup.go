@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/header"
-	"github.com/overlayd/overlayd/internal/slowpath"
+	"github.com/overlayd/overlayd/internal/diagnosis/slowpath"
 )
 
 const (

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
-	"github.com/overlayd/overlayd/internal/firewall"
-	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/diagnosis/health"
 	"github.com/overlayd/overlayd/internal/loop"
-	"github.com/overlayd/overlayd/internal/nft"
+	"github.com/overlayd/overlayd/internal/netfilter/firewall"
+	"github.com/overlayd/overlayd/internal/netfilter/nft"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
 )
 

@@ -3,7 +3,7 @@ package peers
 import (
 	"slices"
 
-	"github.com/overlayd/overlayd/internal/slowpath"
+	"github.com/overlayd/overlayd/internal/diagnosis/slowpath"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
 )
 

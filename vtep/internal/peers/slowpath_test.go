@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
-	"github.com/overlayd/overlayd/internal/slowpath"
+	"github.com/overlayd/overlayd/internal/diagnosis/slowpath"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
 )
 

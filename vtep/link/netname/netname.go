@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/internal/osthread"
+	"github.com/overlayd/overlayd/internal/kernel/osthread"
 )
 
 // Dir is the directory of named network namespaces.

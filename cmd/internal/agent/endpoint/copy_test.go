@@ -8,7 +8,7 @@ import (
 	"regexp"
 	"testing"
 
-	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/diagnosis/health"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 

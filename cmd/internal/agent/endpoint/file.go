@@ -16,7 +16,7 @@ import (
 	"syscall"
 
 	"github.com/overlayd/overlayd/controlplane/durable"
-	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/diagnosis/health"
 )
 
 var diskCheck = &health.Check{

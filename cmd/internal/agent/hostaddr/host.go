@@ -9,8 +9,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/kernel/route"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
-	"github.com/overlayd/overlayd/internal/route"
 )
 
 // Server is an address that a host has to reach.

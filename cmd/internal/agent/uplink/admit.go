@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/internal/kernel/route"
 )
 
 // Admit returns an error if this manager could send nothing to a host that asks to join with these addresses.

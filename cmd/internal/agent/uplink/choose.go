@@ -10,7 +10,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/agent/advertise"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/internal/kernel/route"
 )
 
 // Request holds the operator's arguments of init, join or `node update`.

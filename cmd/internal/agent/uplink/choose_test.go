@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/overlayd/overlayd/controlplane"
-	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/internal/kernel/route"
 )
 
 // addressed is a described host as package advertise sees it.

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/internal/kernel/route"
 )
 
 // follow returns the record after a change of the host or the nodes, and its scope. nodes has the first address of each other

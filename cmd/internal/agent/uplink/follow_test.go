@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/overlayd/overlayd/controlplane"
-	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/internal/kernel/route"
 )
 
 // describedHost builds a host from statements that are separated by semicolons:

@@ -10,10 +10,10 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
+	"github.com/overlayd/overlayd/internal/kernel/route"
+	"github.com/overlayd/overlayd/internal/kernel/rtnl"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
-	"github.com/overlayd/overlayd/internal/nldump"
-	"github.com/overlayd/overlayd/internal/route"
-	"github.com/overlayd/overlayd/internal/rtnl"
 )
 
 // link identifies an interface across renames and reboots.

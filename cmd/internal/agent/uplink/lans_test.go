@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"testing"
 
-	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/internal/kernel/route"
 )
 
 func TestLANs(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/overlayd/overlayd/controlplane"
-	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/internal/kernel/route"
 )
 
 // corrected replaces a record that was derived from the default route while the operator's network was down, once that network is up.

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/overlayd/overlayd/controlplane"
-	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/internal/kernel/route"
 )
 
 // allowedOn returns the interfaces that a node with a record allows on a host.

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/overlayd/overlayd/controlplane"
-	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/internal/kernel/route"
 )
 
 // record is the content of underlay.json. Earlier releases ignore the file.

@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 
 	"github.com/overlayd/overlayd/controlplane/durable"
-	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/internal/kernel/route"
 )
 
 // store keeps the record in underlay.json, and in a copy that lasts until a reboot. The copy stands in for a file that is missing,

@@ -13,7 +13,7 @@ import (
 
 	"github.com/overlayd/overlayd/bench/load"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/internal/benchhost"
+	"github.com/overlayd/overlayd/internal/lab/benchhost"
 )
 
 // A generator is the daemon's binary, run under another name. In the daemon itself, the traffic would take the Go scheduler

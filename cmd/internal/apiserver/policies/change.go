@@ -15,9 +15,9 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/internal/clusterversion"
 	"github.com/overlayd/overlayd/internal/policy/coverage"
 	"github.com/overlayd/overlayd/internal/policy/policyfile"
+	"github.com/overlayd/overlayd/internal/version/clusterversion"
 )
 
 // maxChange keeps a command within the size of a request between nodes, in bytes.

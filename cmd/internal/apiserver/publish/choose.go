@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/internal/portspec"
+	"github.com/overlayd/overlayd/internal/text/portspec"
 	"github.com/overlayd/overlayd/vtep"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/internal/portspec"
+	"github.com/overlayd/overlayd/internal/text/portspec"
 	"github.com/overlayd/overlayd/vtep"
 )
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 
-	"github.com/overlayd/overlayd/internal/vxlans"
+	"github.com/overlayd/overlayd/internal/kernel/vxlans"
 )
 
 // PortHost is a host that knows who uses its UDP ports. On any other host, the node keeps the VXLAN port of its

@@ -11,8 +11,8 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	lookup "github.com/overlayd/overlayd/internal/kernel/route"
 	"github.com/overlayd/overlayd/internal/netfilter/balance"
-	lookup "github.com/overlayd/overlayd/internal/route"
 )
 
 // A task that sees the client's address would reply by its default route. These routes lead the reply to the host that holds the

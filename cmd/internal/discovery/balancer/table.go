@@ -5,9 +5,9 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/discovery/balancer/relay"
 	"github.com/overlayd/overlayd/cmd/internal/discovery/sidecar"
-	"github.com/overlayd/overlayd/internal/ctflow"
 	"github.com/overlayd/overlayd/internal/netfilter/balance"
-	"github.com/overlayd/overlayd/internal/nft"
+	"github.com/overlayd/overlayd/internal/netfilter/ctflow"
+	"github.com/overlayd/overlayd/internal/netfilter/nft"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 

@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/discovery/balancer/relay"
-	"github.com/overlayd/overlayd/internal/ctflow"
-	"github.com/overlayd/overlayd/internal/holders"
+	"github.com/overlayd/overlayd/internal/kernel/holders"
 	"github.com/overlayd/overlayd/internal/netfilter/balance"
-	"github.com/overlayd/overlayd/internal/nft"
+	"github.com/overlayd/overlayd/internal/netfilter/ctflow"
+	"github.com/overlayd/overlayd/internal/netfilter/nft"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 

@@ -25,9 +25,9 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/discovery/names"
 	"github.com/overlayd/overlayd/cmd/internal/discovery/sidecar"
 	"github.com/overlayd/overlayd/cmd/internal/docker/inventory"
-	"github.com/overlayd/overlayd/internal/fdstore"
-	"github.com/overlayd/overlayd/internal/health"
-	"github.com/overlayd/overlayd/internal/nft"
+	"github.com/overlayd/overlayd/internal/diagnosis/health"
+	"github.com/overlayd/overlayd/internal/netfilter/nft"
+	"github.com/overlayd/overlayd/internal/supervise/fdstore"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/overlayd/overlayd/internal/fdstore"
-	"github.com/overlayd/overlayd/internal/fdstore/fdstoretest"
+	"github.com/overlayd/overlayd/internal/supervise/fdstore"
+	"github.com/overlayd/overlayd/internal/supervise/fdstore/fdstoretest"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )

@@ -14,7 +14,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/diagnosis/health"
 	"github.com/overlayd/overlayd/vtep/link/netname"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/overlayd/overlayd/cmd/internal/discovery/upstream"
-	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/diagnosis/health"
 )
 
 // ResolvConf is the file that names the resolvers of a host.

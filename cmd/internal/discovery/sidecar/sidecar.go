@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overlayd/overlayd/internal/kernel/nsfile"
 	"github.com/overlayd/overlayd/internal/loop"
-	"github.com/overlayd/overlayd/internal/nsfile"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 

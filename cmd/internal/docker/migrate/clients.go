@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/overlayd/overlayd/internal/lazyregexp"
+	"github.com/overlayd/overlayd/internal/text/lazyregexp"
 )
 
 // A client may keep the address that it resolved at its start, as nginx does. That address ends when its server leaves the source

@@ -13,7 +13,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
 	"github.com/overlayd/overlayd/internal/loop"
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 // A running migration keeps a config in the Swarm, and keeps changing it. Another one watches its version, so no clocks have to agree.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/overlayd/overlayd/internal/lazyregexp"
+	"github.com/overlayd/overlayd/internal/text/lazyregexp"
 )
 
 // Traefik sends requests to a task's address on the network that the service's label names, or else its provider's setting. Without

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/convert"
-	"github.com/overlayd/overlayd/internal/clusterversion"
 	"github.com/overlayd/overlayd/internal/policy/policyfile"
+	"github.com/overlayd/overlayd/internal/version/clusterversion"
 )
 
 // warnOfVersion names the services and containers whose labels raise the cluster version once they are on a network of overlayd.

@@ -14,8 +14,8 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/collect"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
-	"github.com/overlayd/overlayd/internal/nft"
-	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/internal/kernel/route"
+	"github.com/overlayd/overlayd/internal/netfilter/nft"
 )
 
 // An overlay's namespace gets this table of the family bridge. The name of its chain has the size.

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
-	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/diagnosis/health"
 )
 
 var check = &health.Check{Level: slog.LevelWarn, Message: "a network is not in the Docker engine", Name: "docker"}

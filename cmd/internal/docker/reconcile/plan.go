@@ -12,7 +12,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/docker/inventory"
 	"github.com/overlayd/overlayd/cmd/internal/docker/published"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/diagnosis/health"
 )
 
 // snapshot is the input of plan. The cluster's state in it is older than Docker's. So an object that only the cluster has was

@@ -1,6 +1,6 @@
 package cause
 
-import "github.com/overlayd/overlayd/internal/fix"
+import "github.com/overlayd/overlayd/internal/diagnosis/fix"
 
 // The causes that concern packets that the kernel drops.
 const (

@@ -1,6 +1,6 @@
 package cause
 
-import "github.com/overlayd/overlayd/internal/fix"
+import "github.com/overlayd/overlayd/internal/diagnosis/fix"
 
 // The steps of explain that concern firewalls, NAT and network policies.
 const (

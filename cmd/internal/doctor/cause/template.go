@@ -3,8 +3,8 @@ package cause
 import (
 	"strings"
 
-	"github.com/overlayd/overlayd/internal/lazyregexp"
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/text/lazyregexp"
+	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 // A template is text with these parts:

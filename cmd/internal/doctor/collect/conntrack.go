@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
-	"github.com/overlayd/overlayd/internal/ctflow"
-	"github.com/overlayd/overlayd/internal/hostfacts"
+	"github.com/overlayd/overlayd/internal/diagnosis/hostfacts"
+	"github.com/overlayd/overlayd/internal/netfilter/ctflow"
 )
 
 // Flows counts a sample of the conntrack table, if s.Tables shows it nearly full.

@@ -12,10 +12,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
-	"github.com/overlayd/overlayd/internal/nft"
-	"github.com/overlayd/overlayd/internal/nldump"
-	"github.com/overlayd/overlayd/internal/nsfile"
-	"github.com/overlayd/overlayd/internal/vxlans"
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
+	"github.com/overlayd/overlayd/internal/kernel/nsfile"
+	"github.com/overlayd/overlayd/internal/kernel/vxlans"
+	"github.com/overlayd/overlayd/internal/netfilter/nft"
 )
 
 // here stands for the ID of the caller's own namespace.

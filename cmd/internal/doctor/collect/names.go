@@ -15,8 +15,8 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
-	"github.com/overlayd/overlayd/internal/nsfile"
-	"github.com/overlayd/overlayd/internal/osthread"
+	"github.com/overlayd/overlayd/internal/kernel/nsfile"
+	"github.com/overlayd/overlayd/internal/kernel/osthread"
 )
 
 // dockerTime is how long a collector waits for Docker.

@@ -16,7 +16,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
 	"github.com/overlayd/overlayd/dataplane/header"
-	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/internal/kernel/route"
 )
 
 // MaxHosts is how many hosts one run probes. Of more remotes it takes a random sample.

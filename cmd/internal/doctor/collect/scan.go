@@ -9,9 +9,9 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
-	"github.com/overlayd/overlayd/internal/nsfile"
-	"github.com/overlayd/overlayd/internal/route"
-	"github.com/overlayd/overlayd/internal/vxlans"
+	"github.com/overlayd/overlayd/internal/kernel/nsfile"
+	"github.com/overlayd/overlayd/internal/kernel/route"
+	"github.com/overlayd/overlayd/internal/kernel/vxlans"
 )
 
 // scanHost reads the host's own namespace.

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
-	"github.com/overlayd/overlayd/internal/procfile"
+	"github.com/overlayd/overlayd/internal/kernel/procfile"
 )
 
 // procNet is not /proc/net, which shows the namespace of the process's first thread.

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overlayd/overlayd/internal/nsfile"
-	"github.com/overlayd/overlayd/internal/rtnl"
+	"github.com/overlayd/overlayd/internal/kernel/nsfile"
+	"github.com/overlayd/overlayd/internal/kernel/rtnl"
 )
 
 // lister saves the scan for namespaces while the host does not change. Only a device can connect a namespace to the host, and the

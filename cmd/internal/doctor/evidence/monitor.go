@@ -12,9 +12,9 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/kerneldrops"
+	"github.com/overlayd/overlayd/internal/kernel/osthread"
+	"github.com/overlayd/overlayd/internal/kernel/rtnl"
 	"github.com/overlayd/overlayd/internal/loop"
-	"github.com/overlayd/overlayd/internal/osthread"
-	"github.com/overlayd/overlayd/internal/rtnl"
 )
 
 const (

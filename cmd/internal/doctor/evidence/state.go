@@ -15,9 +15,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
-	"github.com/overlayd/overlayd/internal/holders"
-	"github.com/overlayd/overlayd/internal/procfile"
-	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/internal/kernel/holders"
+	"github.com/overlayd/overlayd/internal/kernel/procfile"
+	"github.com/overlayd/overlayd/internal/kernel/route"
 )
 
 // One run of doctor looks up so many routes and processes at most. A process costs a search of /proc.

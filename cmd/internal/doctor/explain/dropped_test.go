@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/overlayd/overlayd/dataplane/forward"
-	"github.com/overlayd/overlayd/internal/firewall"
+	"github.com/overlayd/overlayd/internal/netfilter/firewall"
 )
 
 func TestDroppedOnHost(t *testing.T) {

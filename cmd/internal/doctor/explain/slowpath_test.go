@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
-	"github.com/overlayd/overlayd/internal/slowpath"
+	"github.com/overlayd/overlayd/internal/diagnosis/slowpath"
 	"github.com/overlayd/overlayd/vtep"
 )
 

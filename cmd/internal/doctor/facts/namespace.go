@@ -7,8 +7,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/internal/firewall"
-	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/internal/kernel/route"
+	"github.com/overlayd/overlayd/internal/netfilter/firewall"
 )
 
 // Role says what a network namespace is for.

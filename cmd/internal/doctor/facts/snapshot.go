@@ -5,9 +5,9 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/overlayd/overlayd/internal/fix"
-	"github.com/overlayd/overlayd/internal/hostfacts"
-	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/internal/diagnosis/fix"
+	"github.com/overlayd/overlayd/internal/diagnosis/hostfacts"
+	"github.com/overlayd/overlayd/internal/kernel/route"
 )
 
 // Snapshot is what the collectors know of one host at one time.

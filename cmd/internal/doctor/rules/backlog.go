@@ -5,7 +5,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
-	"github.com/overlayd/overlayd/internal/fix"
+	"github.com/overlayd/overlayd/internal/diagnosis/fix"
 )
 
 var _ = onLosses(reason("CPU_BACKLOG"), backlog)

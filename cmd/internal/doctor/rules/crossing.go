@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
-	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/internal/kernel/route"
 )
 
 // crossing is traffic that the host has to forward for another program's containers.

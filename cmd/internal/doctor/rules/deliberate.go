@@ -5,7 +5,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/kerneldrops"
-	"github.com/overlayd/overlayd/internal/firewall"
+	"github.com/overlayd/overlayd/internal/netfilter/firewall"
 )
 
 // Deliberate reports whether a drop is the operator's decision: its rule names an address, a set or a port. Nobody means to drop

@@ -11,9 +11,9 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
-	"github.com/overlayd/overlayd/internal/firewall"
-	"github.com/overlayd/overlayd/internal/fix"
-	"github.com/overlayd/overlayd/internal/lazyregexp"
+	"github.com/overlayd/overlayd/internal/diagnosis/fix"
+	"github.com/overlayd/overlayd/internal/netfilter/firewall"
+	"github.com/overlayd/overlayd/internal/text/lazyregexp"
 	"github.com/overlayd/overlayd/vtep/underlay"
 )
 

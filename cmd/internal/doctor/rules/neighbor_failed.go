@@ -11,7 +11,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
 	"github.com/overlayd/overlayd/dataplane/header"
-	"github.com/overlayd/overlayd/internal/hostfacts"
+	"github.com/overlayd/overlayd/internal/diagnosis/hostfacts"
 )
 
 var _ = onLosses(reason("NEIGH_FAILED", "NEIGH_QUEUEFULL", "NEIGH_DEAD"), neighborFailed)

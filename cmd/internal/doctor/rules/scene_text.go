@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
-	"github.com/overlayd/overlayd/internal/fix"
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/diagnosis/fix"
+	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 // title names a namespace, and a container's address too.

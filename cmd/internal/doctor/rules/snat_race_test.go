@@ -3,7 +3,7 @@ package rules
 import (
 	"testing"
 
-	"github.com/overlayd/overlayd/internal/hostfacts"
+	"github.com/overlayd/overlayd/internal/diagnosis/hostfacts"
 )
 
 func TestSNATRace(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
-	"github.com/overlayd/overlayd/internal/fix"
+	"github.com/overlayd/overlayd/internal/diagnosis/fix"
 )
 
 var _ = onLosses(reason("PROTO_MEM"), socketMemory)

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
-	"github.com/overlayd/overlayd/internal/hostfacts"
+	"github.com/overlayd/overlayd/internal/diagnosis/hostfacts"
 )
 
 func TestKernelTables(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
-	"github.com/overlayd/overlayd/internal/hostfacts"
+	"github.com/overlayd/overlayd/internal/diagnosis/hostfacts"
 )
 
 var _ = onLosses(reason("OTHERHOST"), wrongMAC)

@@ -17,9 +17,9 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/header"
-	"github.com/overlayd/overlayd/internal/firewall"
-	"github.com/overlayd/overlayd/internal/fix"
-	"github.com/overlayd/overlayd/internal/vxlans"
+	"github.com/overlayd/overlayd/internal/diagnosis/fix"
+	"github.com/overlayd/overlayd/internal/kernel/vxlans"
+	"github.com/overlayd/overlayd/internal/netfilter/firewall"
 )
 
 // The functions in this file name the cause of a loss. The kernel's reason decides: a fault in the scene counts only if it fits

@@ -11,8 +11,8 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/kerneldrops"
 	"github.com/overlayd/overlayd/dataplane/header"
-	"github.com/overlayd/overlayd/internal/firewall"
-	"github.com/overlayd/overlayd/internal/vxlans"
+	"github.com/overlayd/overlayd/internal/kernel/vxlans"
+	"github.com/overlayd/overlayd/internal/netfilter/firewall"
 )
 
 // forwarding returns the scene of a healthy host that routes a packet from its bridge to its uplink.

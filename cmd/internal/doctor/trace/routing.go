@@ -16,7 +16,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	routes "github.com/overlayd/overlayd/internal/route"
+	routes "github.com/overlayd/overlayd/internal/kernel/route"
 )
 
 // RouteChoice is the route of a packet, and the reason for it.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 const (

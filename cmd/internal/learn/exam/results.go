@@ -13,8 +13,8 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/controlplane/durable"
-	"github.com/overlayd/overlayd/internal/lazyregexp"
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/text/lazyregexp"
+	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 // Results are the grades of a class, in the files NAME.csv and NAME.json.

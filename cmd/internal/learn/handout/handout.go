@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/learn/lesson"
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 // Handout is a lesson as a document.

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/net/html"
 
 	"github.com/overlayd/overlayd/cmd/internal/learn/lesson"
-	"github.com/overlayd/overlayd/internal/page"
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/text/page"
+	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 // own returns the outline of a teacher's lesson: the template, with other texts.

@@ -3,7 +3,7 @@ package handout
 import (
 	"strings"
 
-	"github.com/overlayd/overlayd/internal/lazyregexp"
+	"github.com/overlayd/overlayd/internal/text/lazyregexp"
 )
 
 // special matches what CommonMark could take for markup. A list's number is left out, because it means the same here.

@@ -4,9 +4,9 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/learn/lesson"
-	"github.com/overlayd/overlayd/internal/lazyregexp"
-	"github.com/overlayd/overlayd/internal/markdown"
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/text/lazyregexp"
+	"github.com/overlayd/overlayd/internal/text/markdown"
+	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 type kind int

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/overlayd/overlayd/internal/lazyregexp"
+	"github.com/overlayd/overlayd/internal/text/lazyregexp"
 )
 
 var (

@@ -16,8 +16,8 @@ import (
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 
-	"github.com/overlayd/overlayd/internal/printable"
-	"github.com/overlayd/overlayd/internal/yamlfile"
+	"github.com/overlayd/overlayd/internal/text/printable"
+	"github.com/overlayd/overlayd/internal/text/yamlfile"
 )
 
 // Limits of a lesson folder.

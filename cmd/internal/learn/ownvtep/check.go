@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/bench/testbed"
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 // Program is the student's command line, and the folder in which it runs. An empty Dir is the current one.

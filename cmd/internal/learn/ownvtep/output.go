@@ -3,7 +3,7 @@ package ownvtep
 import (
 	"strings"
 
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 // A report quotes this much of the program's output.

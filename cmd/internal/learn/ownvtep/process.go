@@ -18,8 +18,8 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/internal/osthread"
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/kernel/osthread"
+	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 // initScript is process 1 of the program's PID namespace. The program itself cannot be, because process 1 ignores

@@ -8,7 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 // The underscore keeps the Go programs out of this module's packages. `make lint-vteps` checks all six.

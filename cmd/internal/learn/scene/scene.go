@@ -13,7 +13,7 @@ import (
 	"github.com/overlayd/overlayd/bench/lab"
 	"github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/cmd/internal/learn/lesson"
-	"github.com/overlayd/overlayd/internal/faults"
+	"github.com/overlayd/overlayd/internal/lab/faults"
 )
 
 // Directories of a scene.

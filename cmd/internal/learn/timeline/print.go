@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/overlayd/overlayd/internal/columns"
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/text/columns"
+	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 // quiet is the idle time after which a change starts a new paragraph. It exceeds gossip's suspicion timeout.

@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overlayd/overlayd/bench/testbed"
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 // Session is what the command needs of a lesson.

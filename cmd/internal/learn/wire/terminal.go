@@ -3,7 +3,7 @@ package wire
 import (
 	"strings"
 
-	"github.com/overlayd/overlayd/internal/page"
+	"github.com/overlayd/overlayd/internal/text/page"
 )
 
 // columns is the width of all text.

@@ -15,9 +15,9 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/internal/fdstore"
-	"github.com/overlayd/overlayd/internal/printable"
-	"github.com/overlayd/overlayd/internal/vxlans"
+	"github.com/overlayd/overlayd/internal/kernel/vxlans"
+	"github.com/overlayd/overlayd/internal/supervise/fdstore"
+	"github.com/overlayd/overlayd/internal/text/printable"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/underlay"
 )

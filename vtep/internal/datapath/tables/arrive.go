@@ -41,7 +41,7 @@ import (
 	"github.com/cilium/ebpf/asm"
 
 	"github.com/overlayd/overlayd/dataplane/header"
-	"github.com/overlayd/overlayd/internal/slowpath"
+	"github.com/overlayd/overlayd/internal/diagnosis/slowpath"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/bpf"
 )
 

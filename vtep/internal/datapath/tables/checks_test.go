@@ -17,7 +17,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/fdb"
 	"github.com/overlayd/overlayd/dataplane/frametest"
 	"github.com/overlayd/overlayd/dataplane/header"
-	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/diagnosis/health"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/bpf/bpftest"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/steer"
 	"github.com/overlayd/overlayd/vtep/link/linktest"

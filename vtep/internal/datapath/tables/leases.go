@@ -11,7 +11,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/fdb"
-	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/diagnosis/health"
 )
 
 // Filter says how the programs obey the host's firewall for a peer. With 0 they forward all its packets.

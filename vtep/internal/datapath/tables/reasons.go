@@ -21,7 +21,7 @@ import (
 	"github.com/cilium/ebpf/asm"
 
 	"github.com/overlayd/overlayd/dataplane/fdb"
-	"github.com/overlayd/overlayd/internal/slowpath"
+	"github.com/overlayd/overlayd/internal/diagnosis/slowpath"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/bpf"
 )
 

@@ -1,6 +1,0 @@
-// Package page writes text for people: wrapped paragraphs, tables and a little Markdown, in colour on a terminal. It escapes all
-// that it is given.
-//
-// A Page belongs to one goroutine. The package starts none, and imports only internal/columns, internal/printable and
-// internal/markdown of this module.
-package page

@@ -1,0 +1,239 @@
+package handover
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/coreos/go-systemd/v22/daemon"
+
+	"github.com/overlayd/overlayd/internal/supervise/fdstore"
+)
+
+const patience = time.Minute
+
+func TestMain(m *testing.M) {
+	if Adopt() {
+		serve(os.Args[1], os.Args[2])
+		os.Exit(0)
+	}
+	m.Run()
+}
+
+// serve is a daemon that answers with its name and PID. Its socket's file stays, so only the first daemon can create the socket.
+func serve(name, path string) {
+	switch name {
+	case "failing":
+		os.Exit(1)
+	case "slow":
+		time.Sleep(patience)
+	}
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGABRT)
+	store, _ := fdstore.Open(slog.Default())
+	var l net.Listener
+	var err error
+	const copies = perMessage + 2 // they need two messages
+	fds := store.Slot("socket").Take(copies, nil)
+	if fds != nil {
+		l, err = net.FileListener(os.NewFile(uintptr(fds[0]), path))
+	} else {
+		l, err = net.Listen("unix", path)
+	}
+	if err != nil {
+		panic(err)
+	}
+	listener := l.(*net.UnixListener)
+	var files []syscall.Conn
+	for range copies {
+		files = append(files, listener)
+	}
+	store.Slot("socket").PutFiles(1, files...)
+	_, _ = daemon.SdNotify(false, daemon.SdNotifyReady)
+	for len(signals) == 0 {
+		_, _ = daemon.SdNotify(false, daemon.SdNotifyWatchdog)
+		_ = listener.SetDeadline(time.Now().Add(20 * time.Millisecond))
+		conn, err := listener.Accept()
+		if err == nil {
+			fmt.Fprint(conn, name, " ", os.Getpid())
+			conn.Close()
+		}
+	}
+}
+
+type host struct {
+	*testing.T
+	dir    string
+	limits Limits
+}
+
+type instance struct {
+	cancel func()
+	done   chan struct{}
+	err    error
+}
+
+func newHost(t *testing.T) *host {
+	t.Setenv("GORACE", "atexit_sleep_ms=0")
+	return &host{t, t.TempDir(), Limits{Start: patience, Trial: patience, Watchdog: patience, Stop: patience}}
+}
+
+func (h *host) start(name, podDir string) *instance {
+	ctx, cancel := context.WithCancel(context.Background())
+	i := &instance{cancel: cancel, done: make(chan struct{})}
+	cfg := Config{
+		Program: "/proc/self/exe", Args: []string{"daemon", name, h.dir + "/data"}, Socket: h.dir + "/api", PodDir: podDir,
+		Limits: h.limits, Log: slog.New(slog.NewTextHandler(h.Output(), nil)).With("name", name),
+	}
+	go func() {
+		defer close(i.done)
+		i.err = Run(ctx, cfg)
+	}()
+	h.Cleanup(func() { cancel(); <-i.done })
+	return i
+}
+
+func (h *host) ends(i *instance, want string) {
+	h.Helper()
+	select {
+	case <-i.done:
+	case <-time.After(patience):
+		h.Fatal("the supervisor does not end")
+	}
+	if !strings.Contains(fmt.Sprint(i.err), want) {
+		h.Fatalf("the supervisor ends with %v, not %s", i.err, want)
+	}
+}
+
+func (h *host) await(what string, done func() bool) {
+	h.Helper()
+	for end := time.Now().Add(patience); !done(); time.Sleep(5 * time.Millisecond) {
+		if time.Now().After(end) {
+			h.Fatal("waited in vain for ", what)
+		}
+	}
+}
+
+// servedBy waits for an answer of a daemon, and returns its PID.
+func (h *host) servedBy(want string) (pid int) {
+	h.Helper()
+	h.await(want, func() bool {
+		conn, err := net.Dial("unix", h.dir+"/data")
+		if err != nil {
+			return false
+		}
+		defer conn.Close()
+		_ = conn.SetDeadline(time.Now().Add(patience))
+		answer, _ := io.ReadAll(conn)
+		_, err = fmt.Sscanf(string(answer), want+" %d", &pid)
+		return err == nil
+	})
+	return pid
+}
+
+func (h *host) must(err error) {
+	h.Helper()
+	if err != nil {
+		h.Fatal(err)
+	}
+}
+
+func TestHandoverAndReturn(t *testing.T) {
+	h := newHost(t)
+	first := h.start("first", "")
+	h.servedBy("first")
+	second := h.start("second", "")
+	h.servedBy("second")
+	second.cancel()
+	h.ends(second, "<nil>")
+	h.servedBy("first")
+
+	h.ends(h.start("failing", ""), "exit status 1")
+	h.servedBy("first")
+
+	third := h.start("third", "")
+	pid := h.servedBy("third")
+	first.cancel()
+	h.ends(first, "<nil>")
+	if h.servedBy("third") != pid {
+		t.Error("the end of the former supervisor has restarted the daemon")
+	}
+	h.limits.Start = time.Millisecond
+	h.ends(h.start("slow", ""), "is not ready")
+	h.servedBy("third")
+	info, err := os.Stat(h.dir + "/api" + notifySuffix)
+	h.must(err)
+	if info.Mode().Perm() != 0o600 {
+		t.Errorf("a socket has the mode %v", info.Mode())
+	}
+	third.cancel()
+	h.ends(third, "<nil>")
+}
+
+func TestCrashes(t *testing.T) {
+	h := newHost(t)
+	only := h.start("only", "")
+	first := h.servedBy("only")
+	h.must(syscall.Kill(first, syscall.SIGKILL))
+	h.await("a restart", func() bool { return h.servedBy("only") != first })
+	h.must(syscall.Kill(h.servedBy("only"), syscall.SIGKILL))
+	h.ends(only, "killed")
+}
+
+func TestHang(t *testing.T) {
+	h := newHost(t)
+	h.limits.Watchdog = 3 * time.Second
+	h.start("only", "")
+	first := h.servedBy("only")
+	h.must(syscall.Kill(first, syscall.SIGSTOP))
+	h.await("a restart", func() bool { return h.servedBy("only") != first })
+}
+
+func TestAgentDecidesTheTrial(t *testing.T) {
+	h := newHost(t)
+	oldPod, newPod := t.TempDir(), t.TempDir()
+	phase := func(pod string, want Phase) {
+		t.Helper()
+		h.await(fmt.Sprintf("the phase %q", want), func() bool { return ReadPhase(pod, Daemon) == want })
+	}
+	h.start("old", oldPod)
+	phase(oldPod, Serving)
+	agent, err := CreatePhaseFile(newPod, Agent)
+	h.must(err)
+	defer agent.Close()
+	h.must(agent.Set(Prepared))
+
+	h.limits.Trial = time.Millisecond
+	h.ends(h.start("unready", newPod), "the pod is not ready")
+	phase(newPod, Absent)
+	phase(oldPod, Serving)
+	h.servedBy("old")
+
+	h.limits.Trial = patience
+	h.start("new", newPod)
+	phase(newPod, Trial)
+	phase(oldPod, Standby)
+	h.must(agent.Set(Ready))
+	phase(newPod, Serving)
+	h.servedBy("new")
+}
+
+func TestDeletedPodWaits(t *testing.T) {
+	h := newHost(t)
+	h.limits.Linger = patience
+	old := h.start("old", t.TempDir())
+	h.servedBy("old")
+	old.cancel()
+	h.limits.Linger = 0
+	h.start("new", t.TempDir()) // it has no agent, so it does not ask
+	h.ends(old, "<nil>")
+	h.servedBy("new")
+}
