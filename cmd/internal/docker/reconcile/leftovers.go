@@ -206,7 +206,11 @@ func (w *swarmState) holders() map[networkAddress]holder {
 	out := map[networkAddress]holder{}
 	hold := func(network, prefix string, h holder) {
 		address, _, _ := strings.Cut(prefix, "/")
-		out[networkAddress{network, address}] = h
+		key := networkAddress{network, address}
+		// The lists may show an address twice. The container wins, because that deletes no endpoint.
+		if out[key] != heldByContainer {
+			out[key] = h
+		}
 	}
 	for _, s := range w.services {
 		for _, vip := range s.Endpoint.VirtualIPs {
