@@ -166,6 +166,9 @@ func TestPolicy(t *testing.T) {
 	bypassesBridge(t, d.worker.sandbox(network), containers["blue console"], db)
 	d.worker.sh("endpoint update blue console --label-rm tier")
 	blue.check(t, "at once after the label is gone", console)
+	d.worker.refuses([]string{db.ip.String()}, "endpoint", "add", "blue", "--netns", containers["blue console"].name, "--name", "console",
+		"--label", "tier=admin", "--allow-address", db.ip.String())
+	blue.check(t, "after a refused request with the label", console)
 	d.worker.sh("endpoint update blue console --label tier=admin")
 
 	t.Log("a new TAP")

@@ -104,9 +104,11 @@ func (s *Service) repeatAdd(
 	if err != nil {
 		return nil, err
 	}
-	permitErr := s.permitAgain(ctx, e, add)
-	labelErr := relabel()
-	if err := cmp.Or(permitErr, labelErr); err != nil {
+	if err := s.permitAgain(ctx, e, add); err != nil {
+		return nil, err
+	}
+	// Labels can open traffic, so a refused request must not change them.
+	if err := relabel(); err != nil {
 		return nil, err
 	}
 	return s.confirmed(ctx, e, got)
