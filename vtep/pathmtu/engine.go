@@ -220,6 +220,7 @@ func (e *engine) pollPeer(now time.Time, p *peer) {
 
 func (e *engine) pollCandidate(now time.Time, c *candidate) {
 	s := c.search
+	s.fewPeers = len(e.order) <= maxBatched
 	s.SetPace(c.peer.pace(now, c))
 	was := s.State()
 	e.probes = s.Poll(now, e.probes[:0])

@@ -3,6 +3,8 @@ package pathmtu
 import (
 	"slices"
 	"time"
+
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // Pace holds the conditions that determine how often a path is probed.
@@ -124,11 +126,35 @@ func earlier(a, b time.Time) time.Time {
 
 // dueAt returns when a periodic action is next due, and false if its interval is 0. An action that has never run is due
 // at once.
-func dueAt(last time.Time, interval time.Duration) (time.Time, bool) {
+func (s *Search) dueAt(last time.Time, interval time.Duration) (time.Time, bool) {
 	if last.IsZero() {
 		return last, true
 	}
-	return last.Add(interval), interval > 0
+	at := last.Add(interval)
+	if s.batched() {
+		at = nearestBatch(at)
+	}
+	return at, interval > 0
+}
+
+// Waking up costs an idle host more than a probe does. So all hosts probe their idle peers at the same instants, batchEvery apart.
+// With more than maxBatched peers, such a burst could overflow a queue.
+const (
+	batchEvery = 5 * time.Second
+	maxBatched = 32
+)
+
+// batched reports whether the periodic probes go out with those of other peers. A batch adds to the round-trip time, so it would
+// distort the choice between several addresses.
+func (s *Search) batched() bool {
+	idle := !s.pace.Traffic && !s.pace.Hurry
+	onlyAddress := s.pace.Chosen && s.pace.Others == 0
+	return s.fewPeers && idle && onlyAddress
+}
+
+// nearestBatch moves t by at most half of batchEvery. Batches lie between the whole seconds, on which the daemon does other work.
+func nearestBatch(t time.Time) time.Time {
+	return t.Add(loop.UntilWhole(t, batchEvery) - batchEvery/2)
 }
 
 // due returns the start of the next round. No round may be open.
@@ -150,13 +176,13 @@ func (s *Search) due() time.Time {
 	if !s.promptAt.IsZero() {
 		next = s.promptAt
 	}
-	if at, ok := dueAt(s.lastSmall, s.smallInterval()); ok {
+	if at, ok := s.dueAt(s.lastSmall, s.smallInterval()); ok {
 		next = earlier(next, at)
 	}
-	if at, ok := dueAt(s.lastFull, s.fullInterval()); ok && s.lo > 0 {
+	if at, ok := s.dueAt(s.lastFull, s.fullInterval()); ok && s.lo > 0 {
 		next = earlier(next, at)
 	}
-	if at, ok := dueAt(s.lastRaise, s.raiseInterval()); ok && s.hi <= s.ceil {
+	if at, ok := s.dueAt(s.lastRaise, s.raiseInterval()); ok && s.hi <= s.ceil {
 		next = earlier(next, at)
 	}
 	return next
@@ -239,11 +265,11 @@ func (s *Search) planWatch(now time.Time, dst []int) []int {
 		dst = append(dst, s.hint)
 		s.lastFull = time.Time{}
 	}
-	if at, ok := dueAt(s.lastFull, s.fullInterval()); s.lo > 0 && (s.silent > 0 || ok && !now.Before(at)) {
+	if at, ok := s.dueAt(s.lastFull, s.fullInterval()); s.lo > 0 && (s.silent > 0 || ok && !now.Before(at)) {
 		dst = append(dst, s.lo)
 		s.lastFull = now
 	}
-	if at, ok := dueAt(s.lastRaise, s.raiseInterval()); s.hi <= s.ceil && ok && !now.Before(at) {
+	if at, ok := s.dueAt(s.lastRaise, s.raiseInterval()); s.hi <= s.ceil && ok && !now.Before(at) {
 		dst = append(dst, s.hi)
 		s.lastRaise = now
 	}

@@ -54,6 +54,7 @@ type Probe struct {
 type Search struct {
 	limits
 	cautious bool
+	fewPeers bool // the host has at most maxBatched
 	pace     Pace
 	phase    phase
 	rtt      rtt
