@@ -163,11 +163,14 @@ func (g *gossiper) seeds() []netip.AddrPort {
 	}
 	var managers, others []netip.AddrPort
 	for _, n := range g.peers.Others(g.peers.Replica.Nodes()) {
+		if !alone && !peer.IsManager(n) {
+			continue
+		}
 		switch a, err := netip.ParseAddrPort(peer.Preferred(peer.HostPorts(n, n.GossipPort))); {
 		case err != nil:
 		case peer.IsManager(n):
 			managers = append(managers, a)
-		case alone:
+		default:
 			others = append(others, a)
 		}
 	}

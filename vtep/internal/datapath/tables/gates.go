@@ -28,12 +28,15 @@ const (
 	gateDone = int16(unsafe.Offsetof(gate{}.done))
 )
 
-// gates holds the ordering gates of one direction. Only settle uses the arrays.
+// gates holds the ordering gates of one direction. Only settle uses the other fields.
 type gates struct {
 	shared[gate]
 	seen [gateCount]uint64 // slow at the last check
 	lag  [gateCount]uint64 // slow minus done then
 	same [gateCount]uint8  // consecutive checks with the same lag
+
+	total   uint64 // the sum of seen
+	lagging bool   // some lag is not 0
 }
 
 func (g *gates) handled(hash uint32, n int) { g.all[hash>>gateShift&(gateCount-1)].done.Add(uint64(n)) }
@@ -44,6 +47,10 @@ const steady = 3
 // settle opens gates that wait for packets which the kernel has dropped between a program and the workers. It reports whether
 // the workers have handled packets at a gate where the programs saw none.
 func (g *gates) settle() (unseen bool) {
+	if g.atRest() {
+		return false
+	}
+	g.total, g.lagging = 0, false
 	for i := range g.all {
 		done, slow := g.all[i].done.Load(), g.all[i].slow.Load()
 		lag := slow - done
@@ -59,8 +66,25 @@ func (g *gates) settle() (unseen bool) {
 			g.same[i]++
 		}
 		g.seen[i] = slow
+		g.total += slow
+		g.lagging = g.lagging || lag != 0
 	}
 	return unseen
+}
+
+// atRest reports whether all gates were open at the last check, and have seen no packet since. It reads half as much memory as a
+// check and writes none, which matters to an idle host with cold caches.
+func (g *gates) atRest() bool {
+	if g.lagging {
+		return false
+	}
+	var slow, done uint64
+	all := g.all
+	for i := range all {
+		slow += all[i].slow.Load()
+		done += all[i].done.Load()
+	}
+	return slow == g.total && done == g.total
 }
 
 func (t *Tables) settleGates() {
