@@ -24,6 +24,7 @@ import (
 const (
 	captureTime  = 10 * time.Second // until the capture starts
 	diagnoseTime = 8 * time.Second  // the node may exchange test packets with all others first
+	patientTime  = 25 * time.Second // diagnoseTime for PatientReports
 	explainTime  = 15 * time.Second // the node may first probe and query other nodes
 	releaseTime  = 10 * time.Second // the node has to ask the managers in turn
 )
@@ -105,7 +106,7 @@ func (n *Node) AskExplainer(ctx context.Context, node string, ask func(context.C
 
 // Diagnose collects the findings of the other nodes. It also returns the names of the nodes that answered.
 func (n *Node) Diagnose(ctx context.Context, test bool) (findings []*overlaydv1.Finding, answered []string, err error) {
-	reports, answered, err := n.reports(ctx, test, false)
+	reports, answered, err := n.reports(ctx, test, false, diagnoseTime)
 	for _, r := range reports {
 		findings = append(findings, r.Findings...)
 	}
@@ -115,7 +116,12 @@ func (n *Node) Diagnose(ctx context.Context, test bool) (findings []*overlaydv1.
 // Reports is like Diagnose, but the caller interprets the symptoms between nodes. An unreachable node gets a report
 // with a finding.
 func (n *Node) Reports(ctx context.Context, test bool) (reports []*peerv1.Report, answered []string, err error) {
-	return n.reports(ctx, test, true)
+	return n.reports(ctx, test, true, diagnoseTime)
+}
+
+// PatientReports is like Reports, but waits longer for a busy node. It suits a caller that cannot proceed without all reports.
+func (n *Node) PatientReports(ctx context.Context, test bool) (reports []*peerv1.Report, answered []string, err error) {
+	return n.reports(ctx, test, true, patientTime)
 }
 
 // Answers reports whether the daemon of another node answers a request within two seconds.
@@ -127,10 +133,10 @@ func (n *Node) Answers(ctx context.Context, node *statev1.Node) bool {
 // diagnose queries the nodes. If test is set, it retries a failed request through a node that reports no symptom for
 // the target.
 func diagnose(
-	ctx context.Context, peers *peer.Client, nodes []*statev1.Node, test bool,
+	ctx context.Context, peers *peer.Client, nodes []*statev1.Node, test bool, limit time.Duration,
 ) []peer.Answer[*statev1.Node, *peerv1.DiagnoseResponse] {
 	ask := func(x *statev1.Node, relayTo string) (*peerv1.DiagnoseResponse, error) {
-		return peer.Ask(ctx, peers.Node(x, diagnoseTime), peer.Conn.Diagnose, &peerv1.DiagnoseRequest{Test: test, RelayTo: relayTo})
+		return peer.Ask(ctx, peers.Node(x, limit), peer.Conn.Diagnose, &peerv1.DiagnoseRequest{Test: test, RelayTo: relayTo})
 	}
 	direct := peer.AskAll(nodes, func(x *statev1.Node) (*peerv1.DiagnoseResponse, error) { return ask(x, "") })
 	return peer.AskAll(nodes, func(x *statev1.Node) (*peerv1.DiagnoseResponse, error) {
@@ -145,14 +151,16 @@ func diagnose(
 	})
 }
 
-func (n *Node) reports(ctx context.Context, test, symptoms bool) (reports []*peerv1.Report, answered []string, err error) {
+func (n *Node) reports(
+	ctx context.Context, test, symptoms bool, limit time.Duration,
+) (reports []*peerv1.Report, answered []string, err error) {
 	m, err := n.current()
 	if err != nil {
 		return nil, nil, err
 	}
 	nodes := m.peers.Others(m.peers.Newest().Nodes())
 	slices.SortFunc(nodes, func(a, b *statev1.Node) int { return strings.Compare(a.Name, b.Name) })
-	for _, a := range diagnose(ctx, m.peers, nodes, test) {
+	for _, a := range diagnose(ctx, m.peers, nodes, test, limit) {
 		r := &peerv1.Report{Findings: a.Value.GetFindings()}
 		switch x := a.From; {
 		case a.Err == nil:

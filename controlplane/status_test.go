@@ -12,6 +12,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // A certificate that has not been renewed is reported before it expires.
@@ -100,6 +101,16 @@ func TestDiagnose(t *testing.T) {
 		})
 		if got, nodes := ask(); len(got) != 1 || got[0].Check != "x" || got[0].Node != "b" || len(nodes) != 1 {
 			t.Errorf("it says %v, %q", got, nodes)
+		}
+		b.SetExaminer(func(ctx context.Context, _ bool) []*overlaydv1.Finding {
+			loop.Sleep(ctx, 15*time.Second)
+			return nil
+		})
+		if _, nodes := ask(); len(nodes) > 0 {
+			t.Error("doctor has waited for a busy node")
+		}
+		if _, nodes, err := a.PatientReports(a.ctx(), true); err != nil || len(nodes) != 1 {
+			t.Errorf("with patience, the busy node's report is missing: %q, %v", nodes, err)
 		}
 		b.halt()
 		if got, nodes := ask(); len(got) != 1 || got[0].Check != "node_silent" || len(nodes) > 0 {

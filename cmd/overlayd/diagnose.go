@@ -29,7 +29,11 @@ func (n *node) Diagnose(ctx context.Context, req *overlaydv1.DiagnoseRequest) (_
 		asking   sync.WaitGroup
 	)
 	if req.Cluster {
-		asking.Go(func() { others, answered, err = n.member.cp.Reports(ctx, req.Test) })
+		ask := n.member.cp.Reports
+		if req.Mesh { // a missing report stops a migration or its rollback
+			ask = n.member.cp.PatientReports
+		}
+		asking.Go(func() { others, answered, err = ask(ctx, req.Test) })
 	}
 	own := n.report(ctx, req.Test)
 	asking.Wait()
