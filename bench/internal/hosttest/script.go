@@ -43,10 +43,16 @@ func Patience() time.Duration {
 // Await waits until check succeeds.
 func Await(t testing.TB, what string, check func() error) {
 	t.Helper()
-	for end := time.Now().Add(Patience()); ; time.Sleep(500 * time.Millisecond) {
-		if err := check(); err == nil {
+	pause := 500 * time.Millisecond
+	if Emulated() { // a check takes seconds of CPU time from what it waits for
+		pause = 2 * time.Second
+	}
+	for end := time.Now().Add(Patience()); ; time.Sleep(pause) {
+		err := check()
+		if err == nil {
 			return
-		} else if time.Now().After(end) {
+		}
+		if time.Now().After(end) {
 			t.Fatalf("waited in vain for %s: %v", what, err)
 		}
 	}

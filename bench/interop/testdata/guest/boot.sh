@@ -67,10 +67,15 @@ until [ -S share.sock ]; do
 	sleep 0.1
 done
 
-# A warning of the kernel ends the run, with its stack trace. The options after that one only make emulation faster.
+# Emulation reads the guest's memory and qemu's own tables at random, so both get huge pages where this kernel has them.
 memory=6G
+mkdir memory
+mount -t tmpfs -o size=$memory,huge=always none memory 2>/dev/null || mount -t tmpfs -o size=$memory none memory
+export GLIBC_TUNABLES=glibc.malloc.hugetlb=1
+
+# A warning of the kernel ends the run, with its stack trace. The options after that one only make emulation faster.
 ip netns exec "$netns" "${machine[@]}" -nodefaults -nic none -display none -serial stdio -no-reboot -accel tcg,tb-size=2048 \
-	-m $memory -object memory-backend-memfd,id=memory,size=$memory,share=on -machine memory-backend=memory \
+	-m $memory -object memory-backend-file,id=memory,mem-path=memory,align=2M,size=$memory,share=on -machine memory-backend=memory \
 	-chardev socket,id=share,path=share.sock -device vhost-user-fs-pci,chardev=share,tag=share \
 	-netdev tap,id=card0,ifname=card0,script=no,downscript=no -device virtio-net-pci,netdev=card0,mac=02:00:00:00:00:10,romfile= \
 	-netdev tap,id=card1,ifname=card1,script=no,downscript=no -device virtio-net-pci,netdev=card1,mac=02:00:00:00:00:11,romfile= \

@@ -30,6 +30,8 @@ fi
 /guest/bin/busybox --install -s /guest/bin
 read -r path </guest/path
 export PATH="$path:/guest/bin" HOME=/root
+# Docker, overlayd and the tests are Go programs, and the guest has more memory than CPU time.
+export GOGC=400
 
 mount -t proc proc /proc
 mount -t sysfs sysfs /sys
