@@ -10,8 +10,9 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/kernel/route"
 )
 
 // Watch is WatchChanges without the details. It also reports the changes of nftables rules by this process.
@@ -41,6 +42,6 @@ func WatchRules(log *slog.Logger, changed func()) (*Watching, error) {
 //
 // Deprecated: it ignores routing rules that select by source address or port.
 func IsNeighbor(dst netip.Addr) bool {
-	routes, err := netlink.RouteGet(dst.AsSlice())
-	return err == nil && len(routes) > 0 && routes[0].Gw == nil && routes[0].Via == nil
+	r, err := route.Get(route.Query{Dst: dst})
+	return err == nil && !r.Router().IsValid()
 }

@@ -3,6 +3,7 @@
 package link
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -18,6 +19,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/internal/kernel/holders"
 	"github.com/overlayd/overlayd/internal/kernel/nldump"
+	"github.com/overlayd/overlayd/internal/kernel/route"
 )
 
 // Inside is the present state of a container's end of a veth.
@@ -104,24 +106,21 @@ type Way struct {
 func (c *Namespace) WayTo(src, dst netip.Addr) (Way, error) {
 	var w Way
 	err := c.Do(func() error {
-		r, l, err := getRoute(dst, &netlink.RouteGetOptions{SrcAddr: src.AsSlice()})
+		r, err := route.Get(route.Query{Src: src, Dst: dst})
 		if err != nil {
 			return err
 		}
-		w = Way{Device: l.Attrs().Name, NextHop: dst, MTU: l.Attrs().MTU, Here: r.Type == unix.RTN_LOCAL, Src: src}
+		l, err := netlink.LinkByIndex(r.Index)
+		if err != nil {
+			return fmt.Errorf("look up its device, index %d: %w", r.Index, err)
+		}
+		w = Way{Device: l.Attrs().Name, MTU: l.Attrs().MTU, Here: r.Type == unix.RTN_LOCAL}
 		if r.MTU > 0 {
 			w.MTU = min(w.MTU, r.MTU)
 		}
-		if a, ok := netip.AddrFromSlice(r.Src); ok && !src.IsValid() {
-			w.Src = a.Unmap()
-		}
-		if via, ok := r.Via.(*netlink.Via); ok {
-			r.Gw = via.Addr
-		}
-		if a, ok := netip.AddrFromSlice(r.Gw); ok {
-			w.NextHop = a.Unmap()
-		}
-		return w.neighbor(r.LinkIndex)
+		w.Src = cmp.Or(src, r.Src.Unmap())
+		w.NextHop = cmp.Or(r.Router().Unmap(), dst)
+		return w.neighbor(r.Index)
 	})
 	if err != nil {
 		return Way{}, fmt.Errorf("find the route to %v: %w", dst, err)

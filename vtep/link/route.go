@@ -3,7 +3,6 @@
 package link
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -39,19 +38,6 @@ func RouteTo(dst netip.Addr) (Route, error) { return RouteFrom(netip.Addr{}, dst
 func RouteFrom(src, dst netip.Addr) (Route, error) {
 	r, err := route.Lookup(route.Flow{Src: src, Dst: dst})
 	return Route{Src: r.Src, Device: r.Device, Index: r.Index, MTU: mtu.UnderlayMTU(r.MTU)}, err
-}
-
-// getRoute returns the kernel's route to dst, and its device.
-func getRoute(dst netip.Addr, opts *netlink.RouteGetOptions) (*netlink.Route, netlink.Link, error) {
-	routes, err := netlink.RouteGetWithOptions(dst.AsSlice(), opts)
-	if err != nil || len(routes) == 0 {
-		return nil, nil, cmp.Or[error](err, unix.ENETUNREACH)
-	}
-	l, err := netlink.LinkByIndex(routes[0].LinkIndex)
-	if err != nil {
-		return nil, nil, fmt.Errorf("look up its device, index %d: %w", routes[0].LinkIndex, err)
-	}
-	return &routes[0], l, nil
 }
 
 // HasAddress reports whether a is assigned to this host, and to which device. It returns false if the lookup fails.

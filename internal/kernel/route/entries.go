@@ -5,7 +5,6 @@ package route
 import (
 	"cmp"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"net/netip"
 
@@ -14,12 +13,6 @@ import (
 
 	"github.com/overlayd/overlayd/internal/kernel/nldump"
 	"github.com/overlayd/overlayd/internal/kernel/rtnl"
-)
-
-const (
-	attrNexthop      = 30 // RTA_NH_ID (include/uapi/linux/rtnetlink.h)
-	nexthopHeaderLen = 8  // struct nhmsg
-	groupMemberLen   = 8  // struct nexthop_grp
 )
 
 // Key names the routes to one destination in one table.
@@ -60,16 +53,16 @@ func match(c *rtnl.Conn, f Flow, device int) (index int, key Key, err error) {
 	if f.Dst.Is4() {
 		flags |= unix.RTM_F_LOOKUP_TABLE // IPv6 always reports the table
 	}
-	reply, err := query(c, f, device, flags)
+	entry, err := ask(c, f, device, flags)
 	if err != nil {
 		return 0, key, err
 	}
-	key.Table = tableOf(attributes(reply[unix.SizeofRtMsg:]))
-	key.Dst, err = f.Dst.Prefix(int(nl.DeserializeRtMsg(reply).Dst_len))
+	key.Table = entry.Table
+	key.Dst, err = f.Dst.Prefix(entry.Bits)
 	return r.Index, key, err
 }
 
-func tableOf(attrs map[uint16][]byte) int {
+func tableOf(attrs rtnl.Attributes) int {
 	if id := attrs[unix.RTA_TABLE]; id != nil {
 		return int(binary.NativeEndian.Uint32(id))
 	}
@@ -94,7 +87,7 @@ func entries(wanted func(netip.Prefix) bool) (all []Entry, err error) {
 		if msg.Type != unix.RTN_UNICAST || msg.Flags&unix.RTM_F_CLONED != 0 || msg.Family != unix.AF_INET && msg.Family != unix.AF_INET6 {
 			return true
 		}
-		attrs := attributes(m[unix.SizeofRtMsg:])
+		attrs := rtnl.Parse(m[unix.SizeofRtMsg:])
 		if a, ok := netip.AddrFromSlice(attrs[unix.RTA_DST]); ok {
 			dst = a
 		} else if msg.Family == unix.AF_INET6 {
@@ -109,7 +102,7 @@ func entries(wanted func(netip.Prefix) bool) (all []Entry, err error) {
 		}
 		for b := attrs[unix.RTA_MULTIPATH]; len(b) >= unix.SizeofRtNexthop; {
 			hop := nl.DeserializeRtNexthop(b).RtNexthop
-			e.Hops = append(e.Hops, Hop{int(hop.Ifindex), hasGateway(attributes(b[unix.SizeofRtNexthop:hop.Len]))})
+			e.Hops = append(e.Hops, Hop{int(hop.Ifindex), hasGateway(rtnl.Parse(b[unix.SizeofRtNexthop:hop.Len]))})
 			b = b[hop.Len:]
 		}
 		if id := attrs[attrNexthop]; id != nil && e.Hops == nil { // with nexthop_compat_mode=0
@@ -125,41 +118,6 @@ func entries(wanted func(netip.Prefix) bool) (all []Entry, err error) {
 	return all, err
 }
 
-// nexthops returns the next hops of a nexthop object. Groups do not nest.
-func nexthops(id uint32) (hops []Hop, err error) {
-	req := nl.NewNetlinkRequest(unix.RTM_GETNEXTHOP, 0)
-	req.AddRawData(append(make([]byte, nexthopHeaderLen), nl.NewRtAttr(unix.NHA_ID, nl.Uint32Attr(id)).Serialize()...))
-	replies, err := req.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWNEXTHOP)
-	if errors.Is(err, unix.ENOENT) { // it was just deleted
-		return nil, nil
-	}
-	if err != nil || len(replies) == 0 {
-		return nil, err
-	}
-	attrs := attributes(replies[0][nexthopHeaderLen:])
-	if oif := attrs[unix.NHA_OIF]; oif != nil {
-		return []Hop{{int(binary.NativeEndian.Uint32(oif)), attrs[unix.NHA_GATEWAY] != nil}}, nil
-	}
-	for b := attrs[unix.NHA_GROUP]; len(b) >= groupMemberLen; b = b[groupMemberLen:] {
-		member, err := nexthops(binary.NativeEndian.Uint32(b))
-		if err != nil {
-			return nil, err
-		}
-		hops = append(hops, member...)
-	}
-	return hops, nil
-}
-
-func hasGateway(attrs map[uint16][]byte) bool {
+func hasGateway(attrs rtnl.Attributes) bool {
 	return attrs[unix.RTA_GATEWAY] != nil || attrs[unix.RTA_VIA] != nil
-}
-
-// attributes returns the values of netlink attributes from the kernel, by type.
-func attributes(b []byte) map[uint16][]byte {
-	list, _ := nl.ParseRouteAttr(b)
-	values := make(map[uint16][]byte, len(list))
-	for _, a := range list {
-		values[a.Attr.Type&^unix.NLA_F_NESTED] = a.Value
-	}
-	return values
 }

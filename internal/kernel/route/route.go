@@ -4,14 +4,12 @@ package route
 
 import (
 	"cmp"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
 
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/internal/kernel/rtnl"
@@ -94,21 +92,25 @@ func lookup(f Flow) (Route, error) {
 	}
 	c := new(rtnl.Conn)
 	defer c.Close()
-	r, err := ask(c, f, device, 0)
+	sent, err := ask(c, f, device, 0)
 	if err != nil {
 		return Route{}, err
 	}
-	l, err := netlink.LinkByIndex(r.Index)
+	l, err := netlink.LinkByIndex(sent.Index)
 	if err != nil {
-		return Route{}, fmt.Errorf("look up its device, index %d: %w", r.Index, err)
+		return Route{}, fmt.Errorf("look up its device, index %d: %w", sent.Index, err)
 	}
-	r.Src, r.Device = cmp.Or(f.Src, r.Src), l.Attrs().Name
+	r := Route{
+		Src:     cmp.Or(f.Src, sent.Src),
+		Device:  l.Attrs().Name,
+		Index:   sent.Index,
+		Gateway: sent.Router().IsValid(),
+		MTU:     l.Attrs().MTU,
+	}
 	if !r.Src.IsValid() {
 		return Route{}, fmt.Errorf("device %q has no %s address to send from", r.Device, family(f.Dst))
 	}
-	limited := r.MTU > 0
-	r.MTU = l.Attrs().MTU
-	if limited {
+	if sent.MTU > 0 {
 		// The FIB entry excludes learned MTUs. If the kernel does not support this query, assume no limit.
 		if entry, err := ask(c, f, device, unix.RTM_F_FIB_MATCH); err == nil && entry.MTU > 0 {
 			r.MTU = min(r.MTU, entry.MTU)
@@ -117,61 +119,13 @@ func lookup(f Flow) (Route, error) {
 	return r, nil
 }
 
-// query sends one route query and returns the reply. Package netlink cannot query by protocol and port.
-func query(c *rtnl.Conn, f Flow, device int, flags uint32) ([]byte, error) {
-	msg := &nl.RtMsg{RtMsg: unix.RtMsg{Family: unix.AF_INET6, Dst_len: uint8(f.Dst.BitLen()), Src_len: uint8(f.Src.BitLen()), Flags: flags}}
-	if f.Dst.Is4() {
-		msg.Family = unix.AF_INET
-	}
-	req := nl.NewNetlinkRequest(unix.RTM_GETROUTE, 0)
-	req.AddData(msg)
-	req.AddData(nl.NewRtAttr(unix.RTA_DST, f.Dst.AsSlice()))
-	if f.Src.IsValid() {
-		req.AddData(nl.NewRtAttr(unix.RTA_SRC, f.Src.AsSlice()))
-	}
+// ask looks up a Flow by the interface with the index device, or by any if that is 0.
+func ask(c *rtnl.Conn, f Flow, device int, flags uint32) (Reply, error) {
+	q := Query{Src: f.Src, Dst: f.Dst, Mark: f.mark, Out: device, Flags: flags}
 	if f.Port != 0 {
-		req.AddData(nl.NewRtAttr(unix.RTA_IP_PROTO, []byte{unix.IPPROTO_UDP}))
-		req.AddData(nl.NewRtAttr(unix.RTA_DPORT, binary.BigEndian.AppendUint16(nil, f.Port)))
+		q.Protocol, q.DstPort = unix.IPPROTO_UDP, f.Port
 	}
-	if f.mark != 0 {
-		req.AddData(nl.NewRtAttr(unix.RTA_MARK, nl.Uint32Attr(f.mark)))
-	}
-	if device != 0 {
-		req.AddData(nl.NewRtAttr(unix.RTA_OIF, nl.Uint32Attr(uint32(device))))
-	}
-	reply, err := c.Get(req)
-	if err != nil || len(reply) == 0 {
-		return nil, cmp.Or[error](err, unix.ENETUNREACH)
-	}
-	return reply, nil
-}
-
-// ask parses the reply to a query. The result has no Device, and an MTU only if the route has one.
-func ask(c *rtnl.Conn, f Flow, device int, flags uint32) (r Route, err error) {
-	reply, err := query(c, f, device, flags)
-	if err != nil {
-		return r, err
-	}
-	attrs, err := nl.ParseRouteAttr(reply[unix.SizeofRtMsg:])
-	for _, a := range attrs {
-		switch a.Attr.Type &^ unix.NLA_F_NESTED {
-		case unix.RTA_OIF:
-			r.Index = int(binary.NativeEndian.Uint32(a.Value))
-		case unix.RTA_PREFSRC:
-			r.Src, _ = netip.AddrFromSlice(a.Value)
-		case unix.RTA_GATEWAY, unix.RTA_VIA:
-			r.Gateway = true
-		case unix.RTA_METRICS:
-			metrics, err := nl.ParseRouteAttrAsMap(a.Value)
-			if err != nil {
-				return r, err
-			}
-			if m, ok := metrics[unix.RTAX_MTU]; ok {
-				r.MTU = int(binary.NativeEndian.Uint32(m.Value))
-			}
-		}
-	}
-	return r, err
+	return Ask(c, q)
 }
 
 func family(a netip.Addr) string {

@@ -3,7 +3,6 @@
 package route
 
 import (
-	"encoding/binary"
 	"net/netip"
 
 	"golang.org/x/sys/unix"
@@ -48,26 +47,11 @@ func By(f Flow, index int) (_ Alternative, ok bool) {
 	if err != nil || got != index {
 		return Alternative{}, false
 	}
-	sent, sentErr := query(c, f, index, 0)
-	entry, entryErr := query(c, f, index, unix.RTM_F_FIB_MATCH)
+	sent, sentErr := ask(c, f, index, 0)
+	entry, entryErr := ask(c, f, index, unix.RTM_F_FIB_MATCH)
 	if sentErr != nil || entryErr != nil {
 		return Alternative{}, false
 	}
-	ofPacket, ofEntry := attributes(sent[unix.SizeofRtMsg:]), attributes(entry[unix.SizeofRtMsg:])
-	a := Alternative{Prefix: key.Dst, Metric: number(ofEntry[unix.RTA_PRIORITY])}
-	a.Dst, a.Index, a.MTU = f.Dst, index, int(number(attributes(ofEntry[unix.RTA_METRICS])[unix.RTAX_MTU]))
-	a.Gateway, _ = netip.AddrFromSlice(ofPacket[unix.RTA_GATEWAY])
-	const familyLen = 2 // struct rtvia
-	if via := ofPacket[unix.RTA_VIA]; len(via) > familyLen {
-		a.Gateway, _ = netip.AddrFromSlice(via[familyLen:])
-	}
-	return a, ofEntry[unix.RTA_ENCAP_TYPE] == nil
-}
-
-// number returns the value of a 32-bit attribute, or 0 if it is missing.
-func number(b []byte) uint32 {
-	if len(b) != 4 {
-		return 0
-	}
-	return binary.NativeEndian.Uint32(b)
+	steered := Steered{Dst: f.Dst, Gateway: sent.Router(), Index: index, MTU: entry.MTU}
+	return Alternative{Steered: steered, Prefix: key.Dst, Metric: entry.Metric}, !entry.Encap
 }

@@ -53,6 +53,7 @@ func byNexthop(t *testing.T, to netip.Addr, id uint32) {
 		Family: family, Dst_len: uint8(to.BitLen()), Table: unix.RT_TABLE_MAIN, Protocol: unix.RTPROT_STATIC, Type: unix.RTN_UNICAST,
 	}})
 	req.AddData(nl.NewRtAttr(unix.RTA_DST, to.AsSlice()))
+	const attrNexthop = 30 // RTA_NH_ID
 	req.AddData(nl.NewRtAttr(attrNexthop, nl.Uint32Attr(id)))
 	_, err := req.Execute(unix.NETLINK_ROUTE, 0)
 	linktest.Must(t, err)

@@ -54,11 +54,11 @@ func (s *Survey) Find(local, peer netip.Addr) (Hop, error) {
 	if s.links == nil {
 		s.links, s.policy, s.onlyUDP = map[int]netlink.Link{}, map[int][]netlink.XfrmPolicy{}, map[int]bool{}
 	}
-	r, routeErr := route(local, peer, s.port())
-	if r.device == 0 {
+	r, routeErr := findPath(local, peer, s.port())
+	if r.Index == 0 {
 		return Hop{}, routeErr
 	}
-	l, err := s.link(r.device)
+	l, err := s.link(r.Index)
 	err = cmp.Or(routeErr, err)
 	if err != nil {
 		return Hop{Link: l}, err

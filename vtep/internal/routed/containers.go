@@ -36,9 +36,9 @@ func containersOf(routes []netlink.Route, blocks []netip.Prefix) map[int][]netip
 
 // Veth returns the host's end of the veth of the container that has an address, or nil.
 func (h *Host) Veth(a netip.Addr) *netlink.LinkAttrs {
-	routes, _ := netlink.RouteGet(a.AsSlice())
-	if len(routes) > 0 && slices.ContainsFunc(h.Spec().Blocks, func(p netip.Prefix) bool { return p.Contains(a) }) {
-		if veth := vethAt(routes[0].LinkIndex); veth != nil && veth.Name != h.Spec().Device {
+	r, err := route.Get(route.Query{Dst: a})
+	if err == nil && slices.ContainsFunc(h.Spec().Blocks, func(p netip.Prefix) bool { return p.Contains(a) }) {
+		if veth := vethAt(r.Index); veth != nil && veth.Name != h.Spec().Device {
 			return veth
 		}
 	}

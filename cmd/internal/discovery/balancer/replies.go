@@ -11,6 +11,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/kernel/route"
 	lookup "github.com/overlayd/overlayd/internal/kernel/route"
 	"github.com/overlayd/overlayd/internal/netfilter/balance"
 )
@@ -169,11 +170,9 @@ func pruneRoutes(wanted map[replyRoute]bool) (errs []error) {
 // defaultSources returns balance.Task.DefaultSources for the calling thread's namespace.
 func defaultSources() (out []netip.Addr) {
 	for _, far := range []string{"192.0.0.8", "100::1"} { // no network uses them (RFC 7600, RFC 6666)
-		routes, _ := netlink.RouteGet(netip.MustParseAddr(far).AsSlice()) // there may be no default route
-		for _, r := range routes {
-			if a, ok := netip.AddrFromSlice(r.Src); ok {
-				out = append(out, a.Unmap())
-			}
+		r, _ := route.Get(route.Query{Dst: netip.MustParseAddr(far)}) // there may be no default route
+		if r.Src.IsValid() {
+			out = append(out, r.Src.Unmap())
 		}
 	}
 	return out

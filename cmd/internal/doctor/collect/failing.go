@@ -7,11 +7,11 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
 	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/internal/kernel/route"
 )
 
 // The functions in this file ask further questions about traffic that was seen to fail.
@@ -40,13 +40,22 @@ func matches(e *facts.Evidence) map[netip.Addr]facts.Route {
 	all := failingAddresses(e)
 	out := map[netip.Addr]facts.Route{}
 	for _, to := range all[:min(most, len(all))] {
-		entries, _ := netlink.RouteGetWithOptions(to.AsSlice(), &netlink.RouteGetOptions{FIBMatch: true}) // the drops show a missing route
-		if len(entries) == 0 || entries[0].Type != unix.RTN_UNICAST {
+		entry, err := route.Get(route.Query{Dst: to, Flags: unix.RTM_F_FIB_MATCH})
+		if err != nil || entry.Type != unix.RTN_UNICAST { // the drops show a missing route
 			continue
 		}
-		r := newRoute(&entries[0])
-		if entries[0].Table != unix.RT_TABLE_MAIN {
-			r.Table = entries[0].Table
+		r := facts.Route{
+			Dst:      netip.PrefixFrom(to.Unmap(), entry.Bits).Masked(),
+			Gateway:  entry.Router().Unmap(),
+			Link:     entry.Index,
+			MTU:      entry.MTU,
+			Metric:   int(entry.Metric),
+			Source:   entry.Src.Unmap(),
+			Own:      entry.Protocol == facts.OwnProtocol,
+			Protocol: int(entry.Protocol),
+		}
+		if entry.Table != unix.RT_TABLE_MAIN {
+			r.Table = entry.Table
 		}
 		out[to] = r
 	}

@@ -28,16 +28,17 @@ func diversions(host *facts.Namespace) (out []facts.Diversion) {
 		return !inUse[r.Link] || uplinks[r.Link] || route.IsDefault(r.Dst) || !r.Dst.Addr().IsGlobalUnicast()
 	})
 	for _, r := range routes[:min(most, len(routes))] {
-		taken, _ := netlink.RouteGet(facts.Site{Subnet: r.Dst}.Container().AsSlice()) // the drops show a route that rejects
-		if len(taken) == 0 || taken[0].Type != unix.RTN_UNICAST || taken[0].LinkIndex == r.Link {
+		container := facts.Site{Subnet: r.Dst}.Container()
+		taken, err := route.Get(route.Query{Dst: container})
+		if err != nil || taken.Type != unix.RTN_UNICAST || taken.Index == r.Link { // the drops show a route that rejects
 			continue
 		}
 		// The kernel names the table only for the entry itself.
-		entry, _ := netlink.RouteGetWithOptions(facts.Site{Subnet: r.Dst}.Container().AsSlice(), &netlink.RouteGetOptions{FIBMatch: true})
-		if len(entry) == 0 || entry[0].Table == unix.RT_TABLE_MAIN {
+		entry, err := route.Get(route.Query{Dst: container, Flags: unix.RTM_F_FIB_MATCH})
+		if err != nil || entry.Table == unix.RT_TABLE_MAIN {
 			continue
 		}
-		d := facts.Diversion{Route: r, Link: taken[0].LinkIndex, Table: entry[0].Table}
+		d := facts.Diversion{Route: r, Link: taken.Index, Table: entry.Table}
 		if i := slices.IndexFunc(rules, func(r netlink.Rule) bool { return r.Table == d.Table }); i >= 0 {
 			d.Priority = rules[i].Priority
 		}

@@ -11,7 +11,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
@@ -38,9 +37,8 @@ func lookup(locals []netip.Addr, to netip.Addr, port uint16) *facts.Remote {
 		r.NoRoute = err.Error()
 		return r
 	}
-	routes, _ := netlink.RouteGetWithOptions(to.AsSlice(), &netlink.RouteGetOptions{SrcAddr: r.Route.Src.AsSlice()})
-	if len(routes) > 0 {
-		r.Hop = cmp.Or(address(routes[0].Gw), to)
+	if sent, err := route.Get(route.Query{Src: r.Route.Src, Dst: to}); err == nil {
+		r.Hop = cmp.Or(sent.Gateway.Unmap(), to)
 	}
 	return r
 }

@@ -165,14 +165,14 @@ func (in *inspector) way(from, to netip.Addr, ingress int) *facts.RouteLookup {
 	if ingress == loopback {
 		ingress = 0
 	}
-	routes, err := netlink.RouteGetWithOptions(to.AsSlice(), &netlink.RouteGetOptions{SrcAddr: from.AsSlice(), IifIndex: ingress})
+	r, err := route.Get(route.Query{Src: from, Dst: to, In: ingress})
 	if errno, ok := errors.AsType[unix.Errno](err); ok {
 		return in.rejected(to, errno)
-	} else if len(routes) == 0 {
+	}
+	if err != nil {
 		return nil
 	}
-	gateway, _ := netip.AddrFromSlice(routes[0].Gw)
-	return &facts.RouteLookup{Local: routes[0].Type == unix.RTN_LOCAL, Device: routes[0].LinkIndex, Gateway: gateway.Unmap()}
+	return &facts.RouteLookup{Local: r.Type == unix.RTN_LOCAL, Device: r.Index, Gateway: r.Gateway.Unmap()}
 }
 
 // rejected adds the most specific route that fails in this way. The kernel's answer does not name it.

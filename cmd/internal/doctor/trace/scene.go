@@ -2,8 +2,6 @@ package trace
 
 import (
 	"bytes"
-	"cmp"
-	"encoding/binary"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -20,6 +18,8 @@ import (
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/kernel/holders"
+	routes "github.com/overlayd/overlayd/internal/kernel/route"
+	"github.com/overlayd/overlayd/internal/kernel/rtnl"
 	"github.com/overlayd/overlayd/internal/kernel/vxlans"
 	"github.com/overlayd/overlayd/internal/netfilter/firewall"
 )
@@ -97,69 +97,48 @@ type route struct {
 	source, gateway    netip.Addr
 }
 
-// lookUp asks for the route of a flow that comes in by a device, or that starts here. Package netlink cannot pass the ports,
-// which routing rules may match.
+// lookUp asks for the route of a flow that comes in by a device, or that starts here.
 func lookUp(f Flow, in *device, mark uint32) (route, error) { return askRoute(f, in, mark, 0) }
 
 // askRoute is lookUp with more flags of RTM_GETROUTE.
-func askRoute(f Flow, in *device, mark, flags uint32) (r route, err error) {
-	const attrProtocol, attrSrcPort, attrDstPort = 27, 28, 29
-	dst := f.Dst.Addr()
-	req, msg := nl.NewNetlinkRequest(unix.RTM_GETROUTE, unix.NLM_F_REQUEST), &nl.RtMsg{}
-	msg.Family, msg.Dst_len = uint8(nl.GetIPFamily(dst.AsSlice())), uint8(dst.BitLen())
-	msg.Flags = flags
-	if dst.Is4() { // IPv6 always reports the table, and refuses that flag
-		msg.Flags |= unix.RTM_F_LOOKUP_TABLE
+func askRoute(f Flow, in *device, mark, flags uint32) (route, error) {
+	q := routes.Query{Dst: f.Dst.Addr(), Mark: mark, Flags: flags}
+	if q.Dst.Is4() { // IPv6 always reports the table
+		q.Flags |= unix.RTM_F_LOOKUP_TABLE
 	}
-	req.AddData(msg)
-	add := func(kind int, value []byte) { req.AddData(nl.NewRtAttr(kind, value)) }
-	add(unix.RTA_DST, dst.AsSlice())
-	add(unix.RTA_MARK, nl.Uint32Attr(mark))
-	if src := f.Src.Addr(); src.IsValid() && !src.IsUnspecified() {
-		msg.Src_len = msg.Dst_len
-		add(unix.RTA_SRC, src.AsSlice())
+	if src := f.Src.Addr(); !src.IsUnspecified() {
+		q.Src = src
 	}
 	if in != nil {
-		add(unix.RTA_IIF, nl.Uint32Attr(uint32(in.index)))
+		q.In = in.index
 	}
 	if f.Protocol == header.ProtoTCP || f.Protocol == header.ProtoUDP {
-		add(attrProtocol, []byte{f.Protocol})
-		add(attrSrcPort, be.AppendUint16(nil, f.Src.Port()))
-		add(attrDstPort, be.AppendUint16(nil, f.Dst.Port()))
+		q.Protocol, q.SrcPort, q.DstPort = f.Protocol, f.Src.Port(), f.Dst.Port()
 	}
-	answers, err := req.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWROUTE)
-	if err != nil || len(answers) == 0 {
-		return r, cmp.Or(err, error(unix.ENETUNREACH))
+	var c rtnl.Conn
+	defer c.Close()
+	r, err := routes.Ask(&c, q)
+	if err != nil {
+		return route{}, err
 	}
-	got := nl.DeserializeRtMsg(answers[0])
-	kind := got.Type
-	switch kind {
+	switch r.Type {
 	case unix.RTN_UNREACHABLE:
-		return r, unix.EHOSTUNREACH
+		return route{}, unix.EHOSTUNREACH
 	case unix.RTN_PROHIBIT:
-		return r, unix.EACCES
+		return route{}, unix.EACCES
 	case unix.RTN_BLACKHOLE:
-		return r, unix.EINVAL
+		return route{}, unix.EINVAL
 	}
-	attrs, err := nl.ParseRouteAttr(answers[0][unix.SizeofRtMsg:])
-	for _, a := range attrs {
-		switch a.Attr.Type {
-		case unix.RTA_OIF:
-			r.index = int(binary.NativeEndian.Uint32(a.Value))
-		case unix.RTA_TABLE:
-			r.table = int(binary.NativeEndian.Uint32(a.Value))
-		case unix.RTA_PRIORITY:
-			r.metric = int(binary.NativeEndian.Uint32(a.Value))
-		case unix.RTA_GATEWAY:
-			r.gateway = address(a.Value)
-		case unix.RTA_VIA:
-			r.gateway = address(a.Value[2:])
-		case unix.RTA_PREFSRC:
-			r.source = address(a.Value)
-		}
-	}
-	r.local, r.bits, r.protocol = kind == unix.RTN_LOCAL, int(got.Dst_len), netlink.RouteProtocol(got.Protocol)
-	return r, err
+	return route{
+		local:    r.Type == unix.RTN_LOCAL,
+		index:    r.Index,
+		table:    r.Table,
+		bits:     r.Bits,
+		metric:   int(r.Metric),
+		protocol: netlink.RouteProtocol(r.Protocol),
+		source:   r.Src.Unmap(),
+		gateway:  r.Router().Unmap(),
+	}, nil
 }
 
 func sysctl(path ...string) int {

@@ -16,6 +16,7 @@ import (
 	"github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/controlplane/api"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/kernel/route"
 )
 
 // path describes a datagram's path through the running lab. page.js has the same types.
@@ -150,8 +151,8 @@ func surveyEnd(lab *testbed.Lab, h *testbed.Host, p Packet, macField string) (en
 
 // routeMTU returns the MTU of the current namespace's route to an address, or the maximum if the route has none.
 func routeMTU(to netip.Addr) int {
-	if routes, err := netlink.RouteGet(to.AsSlice()); err == nil && len(routes) > 0 && routes[0].MTU > 0 {
-		return routes[0].MTU
+	if r, err := route.Get(route.Query{Dst: to}); err == nil && r.MTU > 0 {
+		return r.MTU
 	}
 	return 1<<16 - 1
 }
