@@ -13,6 +13,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/kernel/rtnl"
 )
 
 // Observer reports changes in the network namespaces of containers. It listens with NETLINK_LISTEN_ALL_NSID in its own
@@ -112,20 +114,9 @@ type nsidSocket struct {
 
 // subscribeAllNSIDs opens a socket for the notifications of all namespaces that have an nsid in the thread's namespace.
 func subscribeAllNSIDs(groups uint32) (*nsidSocket, error) {
-	f, err := subscribe(unix.NETLINK_ROUTE, groups)
+	f, err := rtnl.Subscribe(rtnl.Subscription{Protocol: unix.NETLINK_ROUTE, Groups: groups, AllNamespaces: true, RandomPort: true})
 	if err != nil {
 		return nil, err
-	}
-	raw, err := f.SyscallConn()
-	if err == nil {
-		cerr := raw.Control(func(fd uintptr) {
-			failed := unix.SetsockoptInt(int(fd), unix.SOL_NETLINK, unix.NETLINK_LISTEN_ALL_NSID, 1)
-			err = os.NewSyscallError("setsockopt(NETLINK_LISTEN_ALL_NSID)", failed)
-		})
-		err = errors.Join(cerr, err)
-	}
-	if err != nil {
-		return nil, errors.Join(err, f.Close())
 	}
 	return &nsidSocket{File: f, rest: make([]byte, unix.CmsgSpace(4))}, nil
 }

@@ -8,12 +8,12 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"math/rand/v2"
 	"os"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/kernel/rtnl"
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
@@ -87,19 +87,7 @@ const (
 // policies is the NETLINK_XFRM multicast group for policy changes (XFRMGRP_POLICY in include/uapi/linux/xfrm.h).
 const policies = 8
 
-// subscribe opens a netlink socket that joins the multicast groups in a bit mask. It uses the runtime's poller, so
-// Close interrupts a read.
+// subscribe joins the multicast groups in a bit mask. Its port is random, because this package recognises its own changes by their port.
 func subscribe(protocol int, groups uint32) (*os.File, error) {
-	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, protocol)
-	if err != nil {
-		return nil, os.NewSyscallError("socket(AF_NETLINK)", err)
-	}
-	for err = unix.EADDRINUSE; err == unix.EADDRINUSE; { // a random port ID leaves the process ID to sockets that write
-		err = unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Groups: groups, Pid: 1<<30 | rand.Uint32N(1<<30)})
-	}
-	if err != nil {
-		unix.Close(fd)
-		return nil, os.NewSyscallError("bind(AF_NETLINK)", err)
-	}
-	return os.NewFile(uintptr(fd), "netlink"), nil
+	return rtnl.Subscribe(rtnl.Subscription{Protocol: protocol, Groups: groups, RandomPort: true})
 }

@@ -1,8 +1,6 @@
 package rtnl
 
 import (
-	"errors"
-
 	"golang.org/x/sys/unix"
 )
 
@@ -16,16 +14,13 @@ type Changes struct {
 func OpenChanges() *Changes {
 	const groups = unix.RTMGRP_LINK | 1<<(unix.RTNLGRP_NSID-1) |
 		unix.RTMGRP_IPV4_IFADDR | unix.RTMGRP_IPV4_ROUTE | unix.RTMGRP_IPV6_IFADDR | unix.RTMGRP_IPV6_ROUTE
-	fd, err := socket()
+	// The socket stays out of the runtime's poller, so that a notification wakes no thread.
+	fd, err := Subscription{Protocol: unix.NETLINK_ROUTE, Groups: groups, AllNamespaces: true}.open()
 	if err != nil {
 		return &Changes{fd: -1}
 	}
 	c := &Changes{fd: fd}
-	err = errors.Join(
-		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, 0), // the minimum: one notification is enough
-		unix.SetsockoptInt(fd, unix.SOL_NETLINK, unix.NETLINK_LISTEN_ALL_NSID, 1),
-		unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Groups: groups}),
-	)
+	err = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, 0) // the minimum: one notification is enough
 	if err != nil {
 		c.Close()
 	}

@@ -16,13 +16,16 @@ type Conn struct {
 	open bool
 }
 
-// datagram has room for the largest part of a dump.
-type datagram [32 << 10]byte
+// MaxDatagram is the size of a receive buffer. The kernel exceeds 32 KB only for one large message, such as that of a NIC with many
+// virtual functions.
+const MaxDatagram = 64 << 10
+
+type datagram [MaxDatagram]byte
 
 var datagrams = sync.Pool{New: func() any { return new(datagram) }}
 
-func socket() (int, error) {
-	return unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_ROUTE)
+func socket(protocol int) (int, error) {
+	return unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, protocol)
 }
 
 // Close closes the socket.
@@ -43,7 +46,7 @@ func (c *Conn) Get(req *nl.NetlinkRequest) (answer []byte, err error) {
 // change has interrupted a dump.
 func (c *Conn) Each(req *nl.NetlinkRequest, f func(message []byte)) error {
 	if !c.open {
-		fd, err := socket()
+		fd, err := socket(unix.NETLINK_ROUTE)
 		if err != nil {
 			return err
 		}

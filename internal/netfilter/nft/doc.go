@@ -5,5 +5,5 @@
 // it without decoding it. The table is read again only after another socket has changed it.
 //
 // Sockets belong to the network namespace of the thread that opens them, and any goroutine may use them afterwards. A
-// Watcher has one goroutine, "nftables watch". The package imports nothing of this module. Linux only.
+// Watcher has one goroutine, "nftables watch". The package imports only internal/kernel/rtnl of this module. Linux only.
 package nft

@@ -10,6 +10,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/kernel/rtnl"
 )
 
 // watchBuffer is how many bytes of notifications may wait in the kernel. An overflow counts as a change.
@@ -51,11 +53,6 @@ func (t *Table) Watch(changed func()) (err error) {
 
 // watch subscribes to all transactions but those of the socket with the netlink port own.
 func watch(watched func(string) bool, changed func(), own uint32) (*Watcher, error) {
-	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_NETFILTER)
-	if err != nil {
-		return nil, fmt.Errorf("watching nftables: %w", err)
-	}
-	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, watchBuffer) // a smaller buffer only overflows sooner
 	// The kernel drops the ignored notifications, so they wake nobody and cannot fill the buffer.
 	const portOffset = 12 // of nlmsg_pid, which BPF loads as big-endian
 	filter := []unix.SockFilter{
@@ -64,12 +61,17 @@ func watch(watched func(string) bool, changed func(), own uint32) (*Watcher, err
 		{Code: unix.BPF_RET | unix.BPF_K},
 		{Code: unix.BPF_RET | unix.BPF_K, K: math.MaxUint32},
 	}
-	w := &Watcher{watched: watched, changed: changed, file: os.NewFile(uintptr(fd), "nftables watch")}
-	w.raw, err = w.file.SyscallConn()
-	err = errors.Join(err,
-		unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}),
-		unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Groups: 1 << (unix.NFNLGRP_NFTABLES - 1)}),
-	)
+	file, err := rtnl.Subscribe(rtnl.Subscription{
+		Protocol: unix.NETLINK_NETFILTER,
+		Groups:   1 << (unix.NFNLGRP_NFTABLES - 1),
+		Buffer:   watchBuffer,
+		Filter:   filter,
+	})
+	if err != nil {
+		return nil, fmt.Errorf("watching nftables: %w", errors.Unwrap(err))
+	}
+	w := &Watcher{watched: watched, changed: changed, file: file}
+	w.raw, err = file.SyscallConn()
 	if err != nil {
 		w.file.Close()
 		return nil, fmt.Errorf("watching nftables: %w", err)

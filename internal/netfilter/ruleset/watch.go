@@ -9,22 +9,24 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/kernel/rtnl"
 	"github.com/overlayd/overlayd/internal/netfilter/nft"
 )
 
 // watchRouting calls changed whenever a route of this package may have been deleted or a routing rule has changed, and once when it
 // starts to watch. It returns nil when ctx ends.
 func watchRouting(ctx context.Context, changed func()) error {
-	s, err := nl.Subscribe(unix.NETLINK_ROUTE,
-		unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_IPV4_RULE, unix.RTNLGRP_IPV6_RULE)
+	const groups = unix.RTMGRP_IPV4_ROUTE | unix.RTMGRP_IPV6_ROUTE | unix.RTMGRP_IPV4_RULE | 1<<(unix.RTNLGRP_IPV6_RULE-1)
+	s, err := rtnl.Subscribe(rtnl.Subscription{Protocol: unix.NETLINK_ROUTE, Groups: groups})
 	if err != nil {
-		return fmt.Errorf("subscribe to changes of routes: %w", err)
+		return fmt.Errorf("subscribe to changes of routes: %w", errors.Unwrap(err))
 	}
 	defer s.Close()
-	defer context.AfterFunc(ctx, s.Close)()
+	defer context.AfterFunc(ctx, func() { s.Close() })()
 	changed()
+	buf := make([]byte, rtnl.MaxDatagram)
 	for {
-		messages, _, err := s.Receive()
+		messages, err := rtnl.Receive(s, buf)
 		switch {
 		case ctx.Err() != nil:
 			return nil
