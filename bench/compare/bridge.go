@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/bench/testbed"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/internal/lab/benchhost"
 )
 
@@ -53,7 +54,7 @@ func (b plainBridge) create() error {
 		return errors.Join(
 			netlink.AddrAdd(bridge, &netlink.Addr{IPNet: ipNet(addressIn(b.subnet, gatewayNumber))}),
 			netlink.LinkSetUp(bridge),
-			os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0),
+			sysctl.Write("net/ipv4/ip_forward", "1"),
 		)
 	})
 }
@@ -61,7 +62,7 @@ func (b plainBridge) create() error {
 // skipIPHooks keeps bridged frames out of the host's IP hooks. Otherwise the bridge would be slower on a machine that has loaded
 // br_netfilter.
 func (b plainBridge) skipIPHooks() error {
-	err := b.host.Do(func() error { return os.WriteFile("/proc/sys/net/bridge/bridge-nf-call-iptables", []byte("0"), 0) })
+	err := b.host.Do(func() error { return sysctl.Write("net/bridge/bridge-nf-call-iptables", "0") })
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}

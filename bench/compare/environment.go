@@ -3,7 +3,6 @@ package compare
 import (
 	"fmt"
 	"os"
-	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -13,6 +12,7 @@ import (
 	"github.com/overlayd/overlayd/bench/report"
 	"github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/internal/lab/benchhost"
 )
 
@@ -21,8 +21,8 @@ func recordedSettings() []string {
 	return []string{"net.core.default_qdisc", "net.ipv4.tcp_congestion_control", "net.ipv4.tcp_rmem", "net.ipv4.tcp_wmem"}
 }
 
-// congestionPath is the sysctl for a network namespace's default congestion control.
-const congestionPath = "/proc/sys/net/ipv4/tcp_congestion_control"
+// congestionSysctl is the sysctl for a network namespace's default congestion control.
+const congestionSysctl = "net/ipv4/tcp_congestion_control"
 
 // checkCongestion returns an error unless the congestion control is available and allowed outside the initial network
 // namespace. An empty name means the machine's default.
@@ -32,11 +32,11 @@ func checkCongestion(name string) error {
 	}
 	lists := make(map[string][]string)
 	for _, which := range []string{"available", "allowed"} {
-		text, err := os.ReadFile("/proc/sys/net/ipv4/tcp_" + which + "_congestion_control")
+		text, err := sysctl.Read("net/ipv4/tcp_" + which + "_congestion_control")
 		if err != nil {
 			return fmt.Errorf("check whether the kernel has the congestion control %q: %w", name, err)
 		}
-		lists[which] = strings.Fields(string(text))
+		lists[which] = strings.Fields(text)
 	}
 	switch {
 	case !slices.Contains(lists["available"], name):
@@ -74,8 +74,8 @@ func (a *labSet) describe() (report.Environment, error) {
 	if err := host.Do(func() error {
 		for _, name := range recordedSettings() {
 			// Global sysctls are not visible in a lab host's namespace.
-			if v := readWord(filepath.Join("/proc/sys", strings.ReplaceAll(name, ".", "/"))); v != "" {
-				e.Settings[name] = v
+			if v := sysctl.Get(strings.ReplaceAll(name, ".", "/")); v != "" {
+				e.Settings[name] = strings.Join(strings.Fields(v), " ")
 			}
 		}
 		return nil

@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"time"
 
 	"github.com/overlayd/overlayd/bench/load"
 	"github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/internal/lab/benchhost"
 )
 
@@ -164,7 +164,7 @@ func (s *contenderLab) setCongestion(name string) error {
 		ends = append(ends, h)
 	}
 	for _, n := range ends {
-		if err := n.Do(func() error { return os.WriteFile(congestionPath, []byte(name), 0) }); err != nil {
+		if err := n.Do(func() error { return sysctl.Write(congestionSysctl, name) }); err != nil {
 			return fmt.Errorf("set the congestion control of %s to %q: %w", s.name, name, err)
 		}
 	}

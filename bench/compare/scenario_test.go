@@ -16,6 +16,7 @@ import (
 
 	"github.com/overlayd/overlayd/bench/load"
 	"github.com/overlayd/overlayd/bench/report"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 )
 
 // scenes measures with a plan of workloads that are no part of the program.
@@ -90,7 +91,7 @@ func TestCongestionControl(t *testing.T) {
 		}
 		for _, n := range ends {
 			if err := n.Do(func() error {
-				if got := readWord(congestionPath); got != "reno" {
+				if got := sysctl.Get(congestionSysctl); got != "reno" {
 					t.Errorf("%s begins with %q", s.name, got)
 				}
 				checked++

@@ -5,12 +5,13 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
-	"path/filepath"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 )
 
 // Tables of the router beside filterTable.
@@ -67,7 +68,7 @@ func (l *Lab) addNAT(conn *nftables.Conn) {
 func (n *Namespace) disableBridgeNetfilter() error {
 	const key = "bridge/bridge-nf-call-iptables"
 	return n.Do(func() error {
-		err := os.WriteFile(filepath.Join("/proc/sys/net", key), []byte("0"), 0)
+		err := sysctl.Write("net/"+key, "0")
 		if err != nil && !errors.Is(err, os.ErrNotExist) {
 			return fmt.Errorf("set %s in %s: %w", key, n.full, err)
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/vtep/link/netname"
 )
 
@@ -143,8 +144,7 @@ func (n *Namespace) Start(cmd *exec.Cmd) error {
 func (n *Namespace) sysctl(settings [][2]string) error {
 	return n.Do(func() error {
 		for _, s := range settings {
-			// /proc/sys/net shows the namespace of the thread that opens it.
-			err := os.WriteFile(filepath.Join("/proc/sys/net", s[0]), []byte(s[1]), 0)
+			err := sysctl.Write("net/"+s[0], s[1])
 			if errors.Is(err, os.ErrNotExist) && strings.HasPrefix(s[0], "ipv6/") {
 				return fmt.Errorf("set %s in %s: this kernel has no IPv6", s[0], n.full)
 			}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 
@@ -16,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 )
 
 // Bridge is the desired state of the bridge in a sandbox.
@@ -147,7 +147,7 @@ func (r *repair) addresses(l netlink.Link, want Bridge) {
 			continue
 		}
 		if a.Is6() {
-			if err := setSysctl("net/ipv6/conf/"+SandboxBridge+"/disable_ipv6", "0"); err != nil {
+			if err := sysctl.Ensure("net/ipv6/conf/"+SandboxBridge+"/disable_ipv6", "0"); err != nil {
 				r.fail(err)
 				continue
 			}
@@ -266,53 +266,19 @@ func (s *Sandbox) RestoreSysctls() error { return s.Do(setSandboxSysctls) }
 // setSandboxSysctls restricts the thread's network namespace to bridging. It turns off bridge netfilter, IP forwarding and IPv6
 // autoconfiguration.
 func setSandboxSysctls() error {
-	return setSysctls("", []sysctlValue{
-		{"net/bridge/bridge-nf-call-iptables", "0"},
-		{"net/bridge/bridge-nf-call-ip6tables", "0"},
-		{"net/bridge/bridge-nf-call-arptables", "0"},
-		{"net/ipv4/conf/all/forwarding", "0"},
-		{"net/ipv4/conf/default/forwarding", "0"},
-		{"net/ipv4/conf/all/rp_filter", "0"},
-		{"net/ipv4/conf/default/rp_filter", "0"},
-		{"net/ipv6/conf/all/forwarding", "0"},
-		{"net/ipv6/conf/default/forwarding", "0"},
-		{"net/ipv6/conf/default/accept_ra", "0"},
-		{"net/ipv6/conf/default/router_solicitations", "0"},
-		{"net/ipv6/conf/default/addr_gen_mode", "1"}, // no link-local address
-		{"net/ipv6/conf/default/disable_ipv6", "1"},
+	return sysctl.EnsureAll("", []sysctl.Setting{
+		{Name: "net/bridge/bridge-nf-call-iptables", Value: "0"},
+		{Name: "net/bridge/bridge-nf-call-ip6tables", Value: "0"},
+		{Name: "net/bridge/bridge-nf-call-arptables", Value: "0"},
+		{Name: "net/ipv4/conf/all/forwarding", Value: "0"},
+		{Name: "net/ipv4/conf/default/forwarding", Value: "0"},
+		{Name: "net/ipv4/conf/all/rp_filter", Value: "0"},
+		{Name: "net/ipv4/conf/default/rp_filter", Value: "0"},
+		{Name: "net/ipv6/conf/all/forwarding", Value: "0"},
+		{Name: "net/ipv6/conf/default/forwarding", Value: "0"},
+		{Name: "net/ipv6/conf/default/accept_ra", Value: "0"},
+		{Name: "net/ipv6/conf/default/router_solicitations", Value: "0"},
+		{Name: "net/ipv6/conf/default/addr_gen_mode", Value: "1"}, // no link-local address
+		{Name: "net/ipv6/conf/default/disable_ipv6", Value: "1"},
 	}...)
-}
-
-// sysctlValue is a sysctl below net/, with its desired value. %s in the name stands for a device.
-type sysctlValue struct{ name, value string }
-
-// setSysctl sets a sysctl of the thread's network namespace. It ignores one that does not exist.
-func setSysctl(name, value string) error { return setSysctls("", sysctlValue{name, value}) }
-
-// setSysctls sets several sysctls. Consecutive ones share an open directory such as net/ipv6, because the kernel resolves
-// that name against the entries of all network namespaces.
-func setSysctls(device string, all ...sysctlValue) error {
-	var root *os.Root
-	for _, v := range all {
-		name := strings.Replace(v.name, "%s", device, 1)
-		protocol, rest, _ := strings.Cut(strings.TrimPrefix(name, "net/"), "/")
-		var err error
-		if dir := "/proc/sys/net/" + protocol; root == nil || root.Name() != dir {
-			root, err = os.OpenRoot(dir)
-			if err == nil {
-				defer root.Close()
-			}
-		}
-		if err == nil {
-			if have, failed := root.ReadFile(rest); errors.Is(failed, os.ErrNotExist) || strings.TrimSpace(string(have)) == v.value {
-				continue
-			}
-			err = root.WriteFile(rest, []byte(v.value), 0)
-		}
-		if err != nil && !errors.Is(err, os.ErrNotExist) {
-			return fmt.Errorf("set the sysctl %s to %s: %w: let this process write to /proc/sys",
-				strings.ReplaceAll(name, "/", "."), v.value, err)
-		}
-	}
-	return nil
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/internal/kernel/nldump"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/vtep/internal/offload"
 )
 
@@ -46,7 +47,7 @@ func configure(index int, v Veth, up bool, out *Connected) error {
 		r.fail(prepareGateway(l, v.ID))
 	}
 	if v.Proxy {
-		r.fail(setSysctls(out.Interface, proxySettings...))
+		r.fail(sysctl.EnsureAll(out.Interface, proxySettings...))
 	}
 	switch {
 	case l.Attrs().MasterIndex != 0 && !out.Made:
@@ -63,11 +64,11 @@ func configure(index int, v Veth, up bool, out *Connected) error {
 }
 
 // proxySettings turn on proxy ARP for the containers that the host reaches through other interfaces.
-var proxySettings = []sysctlValue{
-	{"net/ipv4/conf/%s/forwarding", "1"}, // proxy ARP requires forwarding
-	{"net/ipv4/conf/%s/proxy_arp", "1"},
-	{"net/ipv4/conf/%s/arp_announce", "2"}, // other hosts know only its address on the network
-	{"net/ipv4/neigh/%s/proxy_delay", "0"}, // the default delays replies by up to 0.8 s
+var proxySettings = []sysctl.Setting{
+	{Name: "net/ipv4/conf/%s/forwarding", Value: "1"}, // proxy ARP requires forwarding
+	{Name: "net/ipv4/conf/%s/proxy_arp", Value: "1"},
+	{Name: "net/ipv4/conf/%s/arp_announce", Value: "2"}, // other hosts know only its address on the network
+	{Name: "net/ipv4/neigh/%s/proxy_delay", Value: "0"}, // the default delays replies by up to 0.8 s
 }
 
 // rename sets a device down and renames it.
@@ -130,7 +131,9 @@ func (r *repair) ownAddresses(l netlink.Link, v Veth, made bool) {
 	name := l.Attrs().Name
 	conf := "net/ipv6/conf/" + name + "/"
 	// overlayd sets the routes. The link-local address follows from the MAC, as other hosts expect.
-	r.fail(setSysctls("", sysctlValue{conf + "accept_ra", "0"}, sysctlValue{conf + "addr_gen_mode", "0"}))
+	r.fail(sysctl.EnsureAll("",
+		sysctl.Setting{Name: conf + "accept_ra", Value: "0"},
+		sysctl.Setting{Name: conf + "addr_gen_mode", Value: "0"}))
 	have, err := nldump.Retry(func() ([]netlink.Addr, error) { return addressesOf(l) })
 	if err == nil && !made && slices.ContainsFunc(v.Addresses, func(p netip.Prefix) bool { return !hasAddress(have, l, p) }) {
 		have, err = listAddresses(nil)
@@ -144,7 +147,7 @@ func (r *repair) ownAddresses(l netlink.Link, v Veth, made bool) {
 			continue
 		}
 		if p.Addr().Is6() { // a container that was started without IPv6 has it turned off
-			r.fail(setSysctl(conf+"disable_ipv6", "0"))
+			r.fail(sysctl.Ensure(conf+"disable_ipv6", "0"))
 		}
 		// The container may have moved the address to another device, such as a macvlan on top.
 		present := hasAddress(have, l, p) || !made && hasElsewhere(have, l, p.Addr())

@@ -3,12 +3,12 @@
 package link
 
 import (
-	"os"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/overlayd/overlayd/internal/kernel/procfile"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 )
 
 // FilteredBySource returns the number of packets that rp_filter has dropped in this process's network namespace
@@ -35,12 +35,11 @@ func FilteredBySource() uint64 {
 // FilterBySource returns the devices with strict rp_filter in this process's network namespace.
 func FilterBySource() (devices []string) {
 	const conf, strict = "net/ipv4/conf/", "1"
-	all, _ := os.ReadDir("/proc/sys/" + conf)
-	for _, d := range all {
+	all, _ := sysctl.List(conf)
+	for _, n := range all {
 		// The larger of the two values counts.
-		n := d.Name()
 		ordinary := n != "all" && n != "default" && n != "lo"
-		if ordinary && max(sysctl(conf+"all/rp_filter"), sysctl(conf+n+"/rp_filter")) == strict {
+		if ordinary && max(sysctl.Get(conf+"all/rp_filter"), sysctl.Get(conf+n+"/rp_filter")) == strict {
 			devices = append(devices, n)
 		}
 	}

@@ -5,13 +5,11 @@ package link
 import (
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 
-	"github.com/overlayd/overlayd/internal/kernel/procfile"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 )
 
 // borrowed is the value of a forwarding sysctl that is on only for overlayd's containers. Any non-zero value enables
@@ -32,11 +30,6 @@ func forwardingOf(six bool) (all, conf string) {
 	return "net/ipv4/ip_forward", "net/ipv4/conf"
 }
 
-// sysctl returns the value of a sysctl, or "" if it does not exist.
-func sysctl(name string) string {
-	return strings.TrimSpace(procfile.Read("/proc/sys/" + name))
-}
-
 // BorrowForwarding turns on IP forwarding for one family on a host that is not meant to be a router, and reports
 // whether it was off. ForwardingBorrowed is then true until another program turns forwarding on. A host that already
 // forwards, even on single devices, remains a general router. The kernel ignores router advertisements while it
@@ -51,7 +44,7 @@ func ForwardingBorrowed(six bool) bool {
 	forwardingMu.Lock()
 	defer forwardingMu.Unlock()
 	all, _ := forwardingOf(six)
-	return sysctl(all) == borrowed
+	return sysctl.Get(all) == borrowed
 }
 
 // ReturnForwarding turns forwarding off in each family in which it is borrowed.
@@ -60,12 +53,12 @@ func ReturnForwarding() (err error) {
 	defer forwardingMu.Unlock()
 	for _, six := range []bool{false, true} {
 		all, _ := forwardingOf(six)
-		if sysctl(all) != borrowed {
+		if sysctl.Get(all) != borrowed {
 			continue
 		}
 		const redirects = "net/ipv4/conf/all/accept_redirects" // ip_forward=0 turns it on, also on a host that had it off
-		before := sysctl(redirects)
-		err = errors.Join(err, setSysctl(all, "0"), setSysctl(redirects, before))
+		before := sysctl.Get(redirects)
+		err = errors.Join(err, sysctl.Ensure(all, "0"), sysctl.Ensure(redirects, before))
 	}
 	return err
 }
@@ -74,30 +67,32 @@ func startForwarding(six, borrow bool) (changed bool, err error) {
 	forwardingMu.Lock()
 	defer forwardingMu.Unlock()
 	all, conf := forwardingOf(six)
-	if sysctl(all) != "0" {
+	if sysctl.Get(all) != "0" {
 		return false, nil
 	}
-	devices, err := os.ReadDir("/proc/sys/" + conf)
+	devices, err := sysctl.List(conf)
 	if err != nil {
 		return false, fmt.Errorf("list the forwarding settings of the devices: %w", err)
 	}
 	for _, d := range devices {
-		if name := conf + "/" + d.Name() + "/accept_ra"; six && d.Name() != "all" && sysctl(name) == "1" {
-			if err := setSysctl(name, "2"); err != nil {
+		if name := conf + "/" + d + "/accept_ra"; six && d != "all" && sysctl.Get(name) == "1" {
+			if err := sysctl.Ensure(name, "2"); err != nil {
 				return false, err
 			}
 		}
 	}
 	// In IPv4 the setting of one device is enough to forward what arrives there.
-	routes := !six && slices.ContainsFunc(devices, func(d os.DirEntry) bool { return sysctl(conf+"/"+d.Name()+"/forwarding") == "1" })
-	if !borrow || routes || setSysctl(all, borrowed) != nil { // a kernel may accept only 0 and 1
-		if err := setSysctl(all, "1"); err != nil {
+	routes := !six && slices.ContainsFunc(devices, func(d string) bool { return sysctl.Get(conf+"/"+d+"/forwarding") == "1" })
+	if !borrow || routes || sysctl.Ensure(all, borrowed) != nil { // a kernel may accept only 0 and 1
+		if err := sysctl.Ensure(all, "1"); err != nil {
 			return false, err
 		}
 	}
-	relays, err := filepath.Glob("/proc/sys/" + conf + "/" + relayPrefix + "*")
-	for _, r := range relays {
-		err = errors.Join(err, setSysctl(conf+"/"+filepath.Base(r)+"/forwarding", "0"))
+	devices, _ = sysctl.List(conf) // again, because a transit veth may be new
+	for _, d := range devices {
+		if strings.HasPrefix(d, relayPrefix) {
+			err = errors.Join(err, sysctl.Ensure(conf+"/"+d+"/forwarding", "0"))
+		}
 	}
 	return true, err
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
@@ -59,7 +60,7 @@ func TestBorrowForwardingAtOnce(t *testing.T) {
 		}
 		all.Wait()
 		do(func() error {
-			if device := sysctl("net/ipv4/conf/lo/forwarding"); device == "0" || changes.Load() != 1 {
+			if device := sysctl.Get("net/ipv4/conf/lo/forwarding"); device == "0" || changes.Load() != 1 {
 				t.Errorf("round %d: %d calls turned forwarding on, and a device has %s; want 1 call, and a device that forwards", round, changes.Load(), device)
 			}
 			return ReturnForwarding()

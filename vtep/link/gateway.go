@@ -10,22 +10,23 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/overlayd/overlayd/internal/kernel/nldump"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 )
 
 // The gateway interface is a veth into the sandbox, like a container's. The host routes through it, so it needs its own
 // sysctls.
 
 // gatewaySysctls are the sysctls of the host end.
-var gatewaySysctls = []sysctlValue{
+var gatewaySysctls = []sysctl.Setting{
 	// Send ARP requests from the gateway interface's address, because the source of a forwarded packet is unknown on
 	// the network. Answer ARP for that address only.
-	{"net/ipv4/conf/%s/arp_announce", "2"},
-	{"net/ipv4/conf/%s/arp_ignore", "1"},
+	{Name: "net/ipv4/conf/%s/arp_announce", Value: "2"},
+	{Name: "net/ipv4/conf/%s/arp_ignore", Value: "1"},
 	// Packets from the host to 127.0.0.1 reach a container if the port is published.
-	{"net/ipv4/conf/%s/route_localnet", "1"},
+	{Name: "net/ipv4/conf/%s/route_localnet", Value: "1"},
 	// Hairpin traffic to a published port must keep passing through the host.
-	{"net/ipv4/conf/%s/send_redirects", "0"},
-	{"net/ipv4/conf/all/send_redirects", "0"}, // other devices still follow their own setting
+	{Name: "net/ipv4/conf/%s/send_redirects", Value: "0"},
+	{Name: "net/ipv4/conf/all/send_redirects", Value: "0"}, // other devices still follow their own setting
 }
 
 // gatewayMark is the alias prefix of both ends. The ID follows.
@@ -34,7 +35,7 @@ const gatewayMark = "overlayd port "
 // prepareGateway sets the sysctls and the alias of a gateway interface in the thread's namespace.
 func prepareGateway(l netlink.Link, id string) error {
 	name := l.Attrs().Name
-	if err := setSysctls(name, gatewaySysctls...); err != nil || l.Attrs().Alias == gatewayMark+id {
+	if err := sysctl.EnsureAll(name, gatewaySysctls...); err != nil || l.Attrs().Alias == gatewayMark+id {
 		return err
 	}
 	return setAlias(name, gatewayMark+id)

@@ -8,10 +8,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"strconv"
-	"strings"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -20,6 +17,7 @@ import (
 	"github.com/overlayd/overlayd/internal/kernel/holders"
 	"github.com/overlayd/overlayd/internal/kernel/nldump"
 	"github.com/overlayd/overlayd/internal/kernel/route"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 )
 
 // Inside is the present state of a container's end of a veth.
@@ -162,11 +160,11 @@ func (c *Namespace) Filters(device string, src netip.Addr, back Way, noWay error
 	err = c.Do(func() error {
 		level := 0 // the larger of the two values counts
 		for _, name := range []string{"all", device} {
-			b, err := os.ReadFile(filepath.Join("/proc/sys/net/ipv4/conf", name, "rp_filter"))
+			value, err := sysctl.Read("net/ipv4/conf/" + name + "/rp_filter")
 			if err != nil {
 				return fmt.Errorf("read rp_filter: %w", err)
 			}
-			n, _ := strconv.Atoi(strings.TrimSpace(string(b)))
+			n, _ := strconv.Atoi(value)
 			level = max(level, n)
 		}
 		const strict = 1

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"net"
 	"strconv"
+
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 )
 
 // Listen opens a port of the sandbox for UDP and TCP, at all addresses of its bridge.
@@ -20,7 +22,7 @@ func (s *Sandbox) Listen(port uint16) (net.PacketConn, net.Listener, error) {
 	at := ":" + strconv.Itoa(int(port))
 	err := s.Do(func() (err error) {
 		// Allow low ports without CAP_NET_BIND_SERVICE. That is safe, because only overlayd uses the sandbox.
-		if err := setSysctl("net/ipv4/ip_unprivileged_port_start", "0"); err != nil {
+		if err := sysctl.Ensure("net/ipv4/ip_unprivileged_port_start", "0"); err != nil {
 			return err
 		}
 		udp, err = all.ListenPacket(context.Background(), "udp", at)

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
@@ -24,12 +25,12 @@ const (
 
 // relaySettings keep both ends of a transit veth from originating or routing packets. They get no address or route even
 // if IPv6 is enabled for all devices.
-var relaySettings = []sysctlValue{
-	{"net/ipv4/conf/%s/forwarding", "0"},
-	{"net/ipv6/conf/%s/forwarding", "0"},
-	{"net/ipv6/conf/%s/accept_ra", "0"},
-	{"net/ipv6/conf/%s/addr_gen_mode", "1"}, // no link-local address
-	{"net/ipv6/conf/%s/disable_ipv6", "1"},
+var relaySettings = []sysctl.Setting{
+	{Name: "net/ipv4/conf/%s/forwarding", Value: "0"},
+	{Name: "net/ipv6/conf/%s/forwarding", Value: "0"},
+	{Name: "net/ipv6/conf/%s/accept_ra", Value: "0"},
+	{Name: "net/ipv6/conf/%s/addr_gen_mode", Value: "1"}, // no link-local address
+	{Name: "net/ipv6/conf/%s/disable_ipv6", Value: "1"},
 }
 
 // Relay is the transit veth pair between a sandbox and the host's network namespace, for packets that BPF programs
@@ -156,7 +157,7 @@ func nameOwner(name string) string {
 func prepareRelayEnd(dev, alias string) (index int, err error) {
 	err = change(dev, "prepare it", func(l netlink.Link) error {
 		index = l.Attrs().Index
-		if err := errors.Join(setSysctls(dev, relaySettings...), netlink.LinkSetAlias(l, alias), netlink.LinkSetARPOff(l)); err != nil {
+		if err := errors.Join(sysctl.EnsureAll(dev, relaySettings...), netlink.LinkSetAlias(l, alias), netlink.LinkSetARPOff(l)); err != nil {
 			return err
 		}
 		return netlink.LinkSetUp(l)

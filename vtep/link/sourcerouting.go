@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/internal/kernel/nldump"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 )
 
 // A container may have several interfaces on one network. By default the kernel sends all traffic for the subnet
@@ -26,13 +27,15 @@ const (
 )
 
 // sourceSysctls are the sysctls of such an interface.
-var sourceSysctls = []sysctlValue{
-	{"net/ipv4/conf/%s/arp_ignore", "1"}, {"net/ipv4/conf/%s/arp_announce", "2"}, {"net/ipv4/conf/%s/rp_filter", "2"},
+var sourceSysctls = []sysctl.Setting{
+	{Name: "net/ipv4/conf/%s/arp_ignore", Value: "1"},
+	{Name: "net/ipv4/conf/%s/arp_announce", Value: "2"},
+	{Name: "net/ipv4/conf/%s/rp_filter", Value: "2"},
 }
 
 // routeBySource sets up source-based routing and per-interface ARP.
 func (r *repair) routeBySource(l netlink.Link, v Veth) {
-	r.fail(setSysctls(l.Attrs().Name, sourceSysctls...))
+	r.fail(sysctl.EnsureAll(l.Attrs().Name, sourceSysctls...))
 	for _, p := range v.Addresses {
 		if !carries(v.MTU, p.Addr()) {
 			continue

@@ -8,6 +8,7 @@ import (
 
 	"github.com/overlayd/overlayd/internal/diagnosis/fix"
 	"github.com/overlayd/overlayd/internal/kernel/procfile"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/internal/netfilter/ctflow"
 )
 
@@ -21,14 +22,14 @@ type Tracking struct {
 }
 
 const (
-	entriesFile = "/proc/sys/net/netfilter/nf_conntrack_count"
-	limitFile   = "/proc/sys/net/netfilter/nf_conntrack_max"
-	countsFile  = "/proc/thread-self/net/stat/nf_conntrack"
+	entriesSysctl = "net/netfilter/nf_conntrack_count"
+	limitSysctl   = "net/netfilter/nf_conntrack_max"
+	countsFile    = "/proc/thread-self/net/stat/nf_conntrack"
 )
 
 // ReadTracking returns the current state, without Predictable. It is zero if conntrack is not loaded.
 func ReadTracking() Tracking {
-	entries, limit := number(procfile.Read(entriesFile)), number(procfile.Read(limitFile))
+	entries, limit := number(sysctl.Get(entriesSysctl)), number(sysctl.Get(limitSysctl))
 	sums := parseCounts(procfile.Read(countsFile))
 	if len(sums) == 0 && limit > 0 { // a kernel without CONFIG_NF_CONNTRACK_PROCFS
 		counts, _ := ctflow.Counts()

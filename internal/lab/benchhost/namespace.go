@@ -10,6 +10,7 @@ import (
 	"github.com/vishvananda/netns"
 
 	"github.com/overlayd/overlayd/internal/kernel/osthread"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 )
 
 // Namespace is a network namespace without a name.
@@ -30,7 +31,7 @@ func NewNamespace() (*Namespace, error) {
 		}
 		for name, value := range sysctls {
 			// The kernel may lack br_netfilter or IPv6.
-			if err := os.WriteFile("/proc/sys/net/"+name, []byte(value), 0); err != nil && !errors.Is(err, os.ErrNotExist) {
+			if err := sysctl.Write("net/"+name, value); err != nil && !errors.Is(err, os.ErrNotExist) {
 				return err
 			}
 		}

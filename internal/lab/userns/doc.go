@@ -17,5 +17,5 @@
 //   - refusal.go: what an administrator has to do if the system forbids user namespaces
 //
 // Goroutines: the client has a reaper for the holder that it started, and a signal forwarder during Run. The holder has an
-// acceptor, a reaper, and a watcher for each client. Linux only. The package imports nothing of this module.
+// acceptor, a reaper, and a watcher for each client. Linux only. The package imports only internal/kernel/sysctl of this module.
 package userns

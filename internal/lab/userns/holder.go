@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 )
 
 const (
@@ -93,7 +95,7 @@ func hold(keep string) {
 // prepare sets the space up, and returns the first message for clients.
 func prepare() (message, rights []byte) {
 	if err := mountPrivate(); err != nil {
-		return fmt.Append([]byte{msgFailed}, refusal("/proc/sys", err)), nil
+		return fmt.Append([]byte{msgFailed}, refusal(sysctl.Get, err)), nil
 	}
 	var fds []int
 	for _, kind := range kinds() {

@@ -12,10 +12,11 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
-	"strconv"
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 )
 
 const (
@@ -169,13 +170,13 @@ func changeRoot() error {
 // restrict sets the limits, and gives up the capability that could lift them.
 func restrict() error {
 	var err error
-	for file, value := range map[string]int{
-		"sys/user/max_cgroup_namespaces": 0, // with one, the jail could mount the user's cgroup and kill its processes
-		"sys/user/max_user_namespaces":   0,
-		"sys/user/max_net_namespaces":    16,
-		"self/oom_score_adj":             1000,
+	for _, e := range []error{
+		sysctl.Write("user/max_cgroup_namespaces", "0"), // with one, the jail could mount the user's cgroup and kill its processes
+		sysctl.Write("user/max_user_namespaces", "0"),
+		sysctl.Write("user/max_net_namespaces", "16"),
+		os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0),
 	} {
-		if e := os.WriteFile("/proc/"+file, []byte(strconv.Itoa(value)), 0); !errors.Is(e, fs.ErrNotExist) {
+		if !errors.Is(e, fs.ErrNotExist) {
 			err = cmp.Or(err, e)
 		}
 	}

@@ -4,19 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
-	"path/filepath"
-	"strings"
 
 	"golang.org/x/sys/unix"
 )
 
-// refusal adds the fix to an error of creating a space. sysctls is /proc/sys.
-func refusal(sysctls string, err error) error {
-	is := func(key, value string) bool {
-		text, _ := os.ReadFile(filepath.Join(sysctls, key)) // most kernels lack some of these
-		return strings.TrimSpace(string(text)) == value
-	}
+// refusal adds the fix to an error of creating a space. setting returns a sysctl, or "" if the kernel lacks it.
+func refusal(setting func(name string) string, err error) error {
 	var fix string
 	switch {
 	case errors.Is(err, unix.ENOSPC):
@@ -24,9 +17,9 @@ func refusal(sysctls string, err error) error {
 			"and likewise max_mnt_namespaces, max_pid_namespaces and max_net_namespaces"
 	case !errors.Is(err, fs.ErrPermission):
 		return fmt.Errorf("create the lab's namespaces: %w", err)
-	case is("kernel/unprivileged_userns_clone", "0"):
+	case setting("kernel/unprivileged_userns_clone") == "0":
 		fix = "only root may create user namespaces. An administrator allows them with `sysctl -w kernel.unprivileged_userns_clone=1`"
-	case is("kernel/apparmor_restrict_unprivileged_userns", "1"):
+	case setting("kernel/apparmor_restrict_unprivileged_userns") == "1":
 		fix = "AppArmor restricts user namespaces. An administrator installs the profile in docs/labs.md, " +
 			"or runs `sysctl -w kernel.apparmor_restrict_unprivileged_userns=0`"
 	default:

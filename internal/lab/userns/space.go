@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 )
 
 // ErrNoSpace says that the user has no space of this name.
@@ -107,7 +109,7 @@ func create(name, keep string) (*Space, error) {
 	}
 	if err != nil {
 		conn.Close()
-		return nil, refusal("/proc/sys", err)
+		return nil, refusal(sysctl.Get, err)
 	}
 	listener.Close() // if the holder dies, its clients must not wait for this copy
 	s, err := receive(conn)

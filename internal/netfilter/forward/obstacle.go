@@ -3,7 +3,6 @@ package forward
 import (
 	"fmt"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -11,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/internal/diagnosis/fix"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/internal/netfilter/firewall"
 	"github.com/overlayd/overlayd/internal/netfilter/nft"
 )
@@ -92,7 +92,7 @@ func RoutedObstacles(r Routed) ([]string, error) {
 // BridgeObstacles is GatewayObstacles for the traffic between the ports of a bridge. There are none unless br_netfilter passes
 // that to the packet filter.
 func BridgeObstacles(bridge string) ([]string, error) {
-	if on, err := os.ReadFile("/proc/sys/net/bridge/bridge-nf-call-iptables"); err != nil || strings.TrimSpace(string(on)) == "0" {
+	if on, err := sysctl.Read("net/bridge/bridge-nf-call-iptables"); err != nil || on == "0" {
 		return nil, nil
 	}
 	return newHost().obstacles([]flow{{

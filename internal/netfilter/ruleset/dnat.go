@@ -3,13 +3,13 @@ package ruleset
 import (
 	"cmp"
 	"net/netip"
-	"os"
 	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/internal/netfilter/nft"
 )
 
@@ -26,9 +26,9 @@ func (p *Published) Protocol() byte {
 
 // TracksSCTP reports whether the kernel supports NAT for SCTP. It assumes so while conntrack is not loaded.
 func TracksSCTP() bool {
-	_, tcp := os.Stat("/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_established")
-	_, sctp := os.Stat("/proc/sys/net/netfilter/nf_conntrack_sctp_timeout_established")
-	return sctp == nil || tcp != nil
+	tcp := sysctl.Exists("net/netfilter/nf_conntrack_tcp_timeout_established")
+	sctp := sysctl.Exists("net/netfilter/nf_conntrack_sctp_timeout_established")
+	return sctp || !tcp
 }
 
 // target is what the ports of one DNAT rule have in common.

@@ -13,6 +13,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/internal/diagnosis/health"
 	"github.com/overlayd/overlayd/internal/kernel/procfile"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/vtep/link"
 )
@@ -121,7 +122,9 @@ type forwardingSysctls struct {
 }
 
 func (s *forwardingSysctls) read() [2]string {
-	s.v4.Path, s.v6.Path = "/proc/sys/net/ipv4/ip_forward", "/proc/sys/net/ipv6/conf/all/forwarding"
+	if s.v4.Path == "" {
+		s.v4, s.v6 = sysctl.File("net/ipv4/ip_forward"), sysctl.File("net/ipv6/conf/all/forwarding")
+	}
 	return [2]string{s.v4.Read(), s.v6.Read()}
 }
 

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
-	"os"
 	"slices"
 	"sync"
 
@@ -15,6 +14,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/internal/diagnosis/health"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/internal/netfilter/ctflow"
 	"github.com/overlayd/overlayd/internal/netfilter/enforce"
 	"github.com/overlayd/overlayd/internal/netfilter/nft"
@@ -268,7 +268,7 @@ func (f *Filter) track() error {
 		return nil
 	}
 	_, err := f.tracking.Apply(enforce.Tracking())
-	if _, absent := os.Stat("/proc/sys/net/bridge"); absent != nil {
+	if !sysctl.Exists("net/bridge") {
 		return errNoConntrack
 	}
 	return errors.Join(err, callNetfilter(true))

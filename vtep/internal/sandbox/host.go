@@ -4,12 +4,12 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
-	"os"
 	"slices"
 	"sync"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/internal/diagnosis/health"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
@@ -73,9 +73,9 @@ func (h *Host) Watch() {
 	changed := h.changed
 	h.changed = nil
 	h.mu.Unlock()
-	_, err := os.Stat("/proc/sys/net/bridge")
-	loaded := err == nil && !h.filtering // the module turns its sysctls on in every namespace
-	h.filtering = err == nil
+	filtering := sysctl.Exists("net/bridge")
+	loaded := filtering && !h.filtering // the module turns its sysctls on in every namespace
+	h.filtering = filtering
 	for _, s := range h.all() {
 		s.watch(loaded)
 		before := s.observed

@@ -11,6 +11,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/internal/netfilter/nft"
 	"github.com/overlayd/overlayd/vtep/link"
 )
@@ -155,7 +156,7 @@ func callNetfilter(on bool) error {
 // setConntrackSysctls keeps conntrack from ending flows that would last without it. The timeouts are those of service addresses.
 func setConntrackSysctls() error {
 	for name, value := range map[string]string{"tcp_be_liberal": "1", "tcp_timeout_close_wait": "3600", "udp_timeout_stream": "300"} {
-		err := os.WriteFile("/proc/sys/net/netfilter/nf_conntrack_"+name, []byte(value), 0)
+		err := sysctl.Write("net/netfilter/nf_conntrack_"+name, value)
 		if err != nil && !errors.Is(err, os.ErrNotExist) {
 			return fmt.Errorf("setting a sysctl of conntrack: %w", err)
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/internal/diagnosis/fix"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/internal/netfilter/firewall"
 	firewalls "github.com/overlayd/overlayd/internal/netfilter/forward"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
@@ -134,9 +135,9 @@ func (e forwardingOff) Forwarding() (device, key string) { return e.device, e.ke
 // forwards fails if the host does not route IPv4 from one of the devices, or if one is down.
 func forwards(to netip.Addr, devices ...string) error {
 	for _, name := range devices {
-		if to.Is4() && sysctl("ipv4/conf/"+name+"/forwarding") == "0" {
+		if to.Is4() && sysctl.Get("net/ipv4/conf/"+name+"/forwarding") == "0" {
 			key := "net.ipv4.ip_forward"
-			if sysctl("ipv4/ip_forward") != "0" {
+			if sysctl.Get("net/ipv4/ip_forward") != "0" {
 				key = "net/ipv4/conf/" + name + "/forwarding"
 			}
 			return forwardingOff{name, key}

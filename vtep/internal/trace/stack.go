@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 
@@ -15,6 +14,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/kernel/holders"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/internal/netfilter/balance"
 	"github.com/overlayd/overlayd/internal/netfilter/firewall"
 	"github.com/overlayd/overlayd/vtep/internal/attachment"
@@ -67,11 +67,6 @@ func readStack(p firewall.Packet) (s Stack) {
 	return s
 }
 
-func sysctl(path string) string {
-	b, _ := os.ReadFile("/proc/sys/net/" + path) // a kernel may lack it
-	return strings.TrimSpace(string(b))
-}
-
 func opaqueDevice(name string, arp bool) (out []string) {
 	device, err := netlink.LinkByName(name)
 	if err != nil {
@@ -96,7 +91,7 @@ func opaqueDevice(name string, arp bool) (out []string) {
 
 // ignoresARP reports whether the sysctl arp_ignore suppresses all ARP replies on a device.
 func ignoresARP(device string) bool {
-	return max(sysctl("ipv4/conf/all/arp_ignore"), sysctl("ipv4/conf/"+device+"/arp_ignore")) == "8"
+	return max(sysctl.Get("net/ipv4/conf/all/arp_ignore"), sysctl.Get("net/ipv4/conf/"+device+"/arp_ignore")) == "8"
 }
 
 func opaqueRouting(p firewall.Packet) (out []string) {
@@ -123,9 +118,9 @@ func (s *Stack) listens() bool {
 	p := s.Request.Packet
 	if p.Protocol == header.ProtoICMP {
 		if p.Dst.Is4() {
-			return sysctl("ipv4/icmp_echo_ignore_all") != "1"
+			return sysctl.Get("net/ipv4/icmp_echo_ignore_all") != "1"
 		}
-		return sysctl("ipv6/icmp/echo_ignore_all") != "1"
+		return sysctl.Get("net/ipv6/icmp/echo_ignore_all") != "1"
 	}
 	at := netip.AddrPortFrom(p.Dst, p.DstPort)
 	s.Listeners, _ = holders.Listeners(p.Protocol)

@@ -4,13 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"regexp"
 	"strings"
 	"time"
 
 	"github.com/google/nftables"
 
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/internal/netfilter/enforce"
 	"github.com/overlayd/overlayd/internal/netfilter/nft"
 	"github.com/overlayd/overlayd/vtep/link"
@@ -34,12 +34,12 @@ func ThisHost() (*Host, error) {
 	if err != nil {
 		return nil, err
 	}
-	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	boot, err := sysctl.Read("kernel/random/boot_id")
 	if err != nil {
-		boot = []byte("unknown")
+		boot = "unknown"
 	}
 	return &Host{
-		Home: home, Boot: fmt.Sprintf("%s/%d", strings.TrimSpace(string(boot)), home), // in a lab, hosts are namespaces of one kernel
+		Home: home, Boot: fmt.Sprintf("%s/%d", boot, home), // in a lab, hosts are namespaces of one kernel
 		Identify: identify, Find: link.FindNamespace, Survivors: link.Survivors, Isolated: isolatedPorts,
 	}, nil
 }

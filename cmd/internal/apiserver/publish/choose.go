@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/internal/text/portspec"
 	"github.com/overlayd/overlayd/vtep"
 )
@@ -28,10 +28,10 @@ func newChooser(published []vtep.Published) *chooser {
 	for _, p := range published {
 		c.taken[keyOf(p)] = append(c.taken[keyOf(p)], p.Address)
 	}
-	if _, err := fmt.Sscan(sysctl("ip_local_port_range"), &c.ephemeral.First, &c.ephemeral.Last); err != nil {
+	if _, err := fmt.Sscan(sysctl.Get("net/ipv4/ip_local_port_range"), &c.ephemeral.First, &c.ephemeral.Last); err != nil {
 		c.ephemeral = portspec.Range{First: 32768, Last: 60999} // the kernel's default
 	}
-	for text := range strings.SplitSeq(sysctl("ip_local_reserved_ports"), ",") {
+	for text := range strings.SplitSeq(sysctl.Get("net/ipv4/ip_local_reserved_ports"), ",") {
 		if s, err := portspec.ParseHost(text); err == nil {
 			for k := range uint16(s.Host.Len()) {
 				c.reserved[s.Host.First+k] = true
@@ -41,11 +41,6 @@ func newChooser(published []vtep.Published) *chooser {
 	// A random start keeps the clients of a removed container away from the next one.
 	c.next = rand.N(c.ephemeral.Len())
 	return c
-}
-
-func sysctl(name string) string {
-	value, _ := os.ReadFile("/proc/sys/net/ipv4/" + name) // the callers have defaults
-	return strings.TrimSpace(string(value))
 }
 
 // choose sets p.Port to the lowest free port of a range or, without one, to a free ephemeral port.

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 	"slices"
 
 	"github.com/vishvananda/netlink"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/overlayd/overlayd/internal/kernel/route"
 	lookup "github.com/overlayd/overlayd/internal/kernel/route"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/internal/netfilter/balance"
 )
 
@@ -113,7 +113,7 @@ func routeReplies(t *balance.Task) error {
 			return fmt.Errorf("finding %s: %w", t.Device, err)
 		}
 		// A strict check would look for UDP clients behind the default route. The larger of this value and that for all counts.
-		errs = append(errs, os.WriteFile("/proc/sys/net/ipv4/conf/"+t.Device+"/rp_filter", []byte("2"), 0))
+		errs = append(errs, sysctl.Write("net/ipv4/conf/"+t.Device+"/rp_filter", "2"))
 		for r := range routes {
 			errs = append(errs, netlink.RouteReplace(r.netlink(device.Attrs().Index)))
 		}

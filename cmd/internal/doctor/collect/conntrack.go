@@ -5,16 +5,15 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
-	"os"
 	"os/exec"
 	"slices"
 	"strconv"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
 	"github.com/overlayd/overlayd/internal/diagnosis/hostfacts"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/internal/netfilter/ctflow"
 )
 
@@ -84,8 +83,7 @@ func snatRules(host *facts.Namespace) map[string]string {
 // oneWayFlows returns one flow for each destination. It returns none without root.
 func oneWayFlows() (out []facts.OneWayFlow) {
 	const sample, most, activeSeconds = 10_000, 64, 2
-	text, _ := os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_udp_timeout")
-	timeout, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	timeout, err := strconv.Atoi(sysctl.Get("net/netfilter/nf_conntrack_udp_timeout"))
 	if err != nil { // conntrack is not loaded, and a dump would load it
 		return nil
 	}

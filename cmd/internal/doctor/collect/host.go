@@ -6,7 +6,6 @@ import (
 	"net/netip"
 	"os"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
 	"github.com/overlayd/overlayd/internal/diagnosis/fix"
 	"github.com/overlayd/overlayd/internal/diagnosis/hostfacts"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/internal/netfilter/firewall"
 	"github.com/overlayd/overlayd/vtep/link"
@@ -57,8 +57,7 @@ func Details(s *facts.Snapshot) {
 		}
 	}
 	readShapers(&s.Host)
-	bridged, _ := os.ReadFile("/proc/sys/net/bridge/bridge-nf-call-iptables") // it is missing without br_netfilter
-	s.BridgeNetfilter = strings.TrimSpace(string(bridged))
+	s.BridgeNetfilter = sysctl.Get("net/bridge/bridge-nf-call-iptables") // it is missing without br_netfilter
 }
 
 // Full returns everything that can be collected without the daemon. It watches the host for 1 to 3 s, and probes the remotes of

@@ -18,6 +18,7 @@ import (
 	"github.com/overlayd/overlayd/internal/kernel/holders"
 	"github.com/overlayd/overlayd/internal/kernel/procfile"
 	"github.com/overlayd/overlayd/internal/kernel/route"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 )
 
 // One run of doctor looks up so many routes and processes at most. A process costs a search of /proc.
@@ -100,7 +101,7 @@ func (in *inspector) addRoutesAndFilters(l *facts.Losses) {
 }
 
 func readSetting(name string) string {
-	return strings.Join(strings.Fields(procfile.Read("/proc/sys/"+strings.ReplaceAll(name, ".", "/"))), " ")
+	return strings.Join(strings.Fields(sysctl.Get(strings.ReplaceAll(name, ".", "/"))), " ")
 }
 
 // connections lists the sockets only if there can be a result, because the kernel walks those of the whole machine for that.

@@ -5,17 +5,16 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
-	"os"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/internal/diagnosis/health"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
@@ -254,8 +253,7 @@ func (r *Recorder) changes(all bool, written process) (out []entry) {
 }
 
 func bootID() string {
-	id, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // without it, a reboot looks like a restart
-	return strings.TrimSpace(string(id))
+	return sysctl.Get("kernel/random/boot_id") // without it, a reboot looks like a restart
 }
 
 // resume continues the stored record, and adds the start of this process.

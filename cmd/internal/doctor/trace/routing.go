@@ -15,8 +15,9 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	routes "github.com/overlayd/overlayd/internal/kernel/route"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 )
 
 // RouteChoice is the route of a packet, and the reason for it.
@@ -130,7 +131,7 @@ func IgnoresRA(to netip.Addr) cause.Args {
 		name := uplink.Attrs().Name
 		own, _ := netlink.AddrList(uplink, netlink.FAMILY_V6)
 		autoconfigured := slices.ContainsFunc(own, func(a netlink.Addr) bool { return a.Flags&unix.IFA_F_PERMANENT == 0 })
-		if autoconfigured && sysctl("ipv6/conf", name, "forwarding") != 0 && sysctl("ipv6/conf", name, "accept_ra") == 1 {
+		if autoconfigured && sysctl.Int("net/ipv6/conf/"+name+"/forwarding") != 0 && sysctl.Int("net/ipv6/conf/"+name+"/accept_ra") == 1 {
 			accept := verdict.Sysctl("net/ipv6/conf/"+name+"/accept_ra", 2, verdict.OnHost)
 			return cause.Args{"device": name, "sysctl": accept}
 		}

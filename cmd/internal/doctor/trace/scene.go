@@ -3,11 +3,7 @@ package trace
 import (
 	"bytes"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
@@ -20,6 +16,7 @@ import (
 	"github.com/overlayd/overlayd/internal/kernel/holders"
 	routes "github.com/overlayd/overlayd/internal/kernel/route"
 	"github.com/overlayd/overlayd/internal/kernel/rtnl"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/internal/kernel/vxlans"
 	"github.com/overlayd/overlayd/internal/netfilter/firewall"
 )
@@ -141,12 +138,6 @@ func askRoute(f Flow, in *device, mark, flags uint32) (route, error) {
 	}, nil
 }
 
-func sysctl(path ...string) int {
-	b, _ := os.ReadFile(filepath.Join("/proc/sys/net", filepath.Join(path...))) // a kernel may lack it
-	n, _ := strconv.Atoi(strings.TrimSpace(string(b)))
-	return n
-}
-
 func nameOf(d *device) string {
 	if d == nil {
 		return ""
@@ -197,11 +188,11 @@ func (s *scene) readBridge(bridge, in *device) {
 		return f
 	}
 	b.hairpin, b.isolated = flags(in).Hairpin, flags(in).Isolated && flags(b.out).Isolated
-	calls := "bridge/bridge-nf-call-ip6tables"
+	calls := "net/bridge/bridge-nf-call-ip6tables"
 	if s.flow.Dst.Addr().Is4() {
-		calls = "bridge/bridge-nf-call-iptables"
+		calls = "net/bridge/bridge-nf-call-iptables"
 	}
-	if rules, err := firewall.Read(firewall.Filtering); err == nil && s.flow.Protocol != protoNeighbor && sysctl(calls) != 0 {
+	if rules, err := firewall.Read(firewall.Filtering); err == nil && s.flow.Protocol != protoNeighbor && sysctl.Int(calls) != 0 {
 		p := s.filtered()
 		p.In, p.Out = bridge.name, bridge.name
 		b.rules = rules.Through(p, firewall.Prerouting, firewall.Forward, firewall.Postrouting)

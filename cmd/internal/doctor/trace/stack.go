@@ -12,6 +12,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/kerneldrops"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/kernel/holders"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/internal/kernel/vxlans"
 	"github.com/overlayd/overlayd/internal/netfilter/firewall"
 )
@@ -29,16 +30,16 @@ func (s *scene) readStack(in *device, client netip.AddrPort) {
 		k.route.local = s.place.owner(dst) != nil
 		return
 	}
-	k.forwards = sysctl("ipv6/conf/all/forwarding") != 0
+	k.forwards = sysctl.Int("net/ipv6/conf/all/forwarding") != 0
 	if dst.Is4() && in != nil {
-		k.forwards = sysctl("ipv4/conf", in.name, "forwarding") != 0
-		k.forwardsGlobally = sysctl("ipv4/ip_forward") != 0
+		k.forwards = sysctl.Int("net/ipv4/conf/"+in.name+"/forwarding") != 0
+		k.forwardsGlobally = sysctl.Int("net/ipv4/ip_forward") != 0
 	}
 	s.readRoute(s.flow)
 	s.readFirewall(client)
 
-	limit := sysctl("netfilter/nf_conntrack_max")
-	k.tableFull = limit > 0 && sysctl("netfilter/nf_conntrack_count") >= limit-limit/100
+	limit := sysctl.Int("net/netfilter/nf_conntrack_max")
+	k.tableFull = limit > 0 && sysctl.Int("net/netfilter/nf_conntrack_count") >= limit-limit/100
 	k.ipsec = covered(k.after)
 	if k.noRoute != nil && s.place.isHost() {
 		k.noRA = IgnoresRA(k.after.Dst.Addr())
@@ -56,7 +57,7 @@ func (s *scene) readReversePath() {
 	const off, strict = 0, 1
 	k := s.stack
 	back, err := lookUp(Flow{Dst: s.flow.Src}, nil, 0)
-	mode := max(sysctl("ipv4/conf/all/rp_filter"), sysctl("ipv4/conf", k.in.name, "rp_filter"))
+	mode := max(sysctl.Int("net/ipv4/conf/all/rp_filter"), sysctl.Int("net/ipv4/conf/"+k.in.name+"/rp_filter"))
 	k.back = s.place.devices[back.index]
 	noRouteBack := err != nil
 	asymmetric := k.back != k.in && k.in.kind != "loopback"
@@ -154,11 +155,11 @@ func (k *stackScene) nextHop() netip.Addr { return cmp.Or(k.route.gateway, k.aft
 func (k *stackScene) readSockets(tunnel bool) {
 	f := k.after
 	if f.Protocol == header.ProtoICMP {
-		ignoreAll := "ipv6/icmp/echo_ignore_all"
+		ignoreAll := "net/ipv6/icmp/echo_ignore_all"
 		if f.Dst.Addr().Is4() {
-			ignoreAll = "ipv4/icmp_echo_ignore_all"
+			ignoreAll = "net/ipv4/icmp_echo_ignore_all"
 		}
-		k.listens = sysctl(ignoreAll) == 0
+		k.listens = sysctl.Int(ignoreAll) == 0
 		return
 	}
 	if tunnel {

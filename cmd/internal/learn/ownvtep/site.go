@@ -19,6 +19,7 @@ import (
 	"github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
@@ -166,7 +167,7 @@ func (s *site) openTAP() error {
 		}
 		s.tap = os.NewFile(uintptr(fd), tapName)
 		// Without IPv6 the host sends nothing unasked. The setting is missing where the kernel has no IPv6.
-		_ = os.WriteFile("/proc/sys/net/ipv6/conf/"+tapName+"/disable_ipv6", []byte("1"), 0)
+		_ = sysctl.Write("net/ipv6/conf/"+tapName+"/disable_ipv6", "1")
 		return nil
 	})
 	if errors.Is(err, unix.EBUSY) {

@@ -5,8 +5,8 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
-	"os"
 	"slices"
+	"strings"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
@@ -17,6 +17,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/kernel/route"
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 )
 
 // path describes a datagram's path through the running lab. page.js has the same types.
@@ -193,8 +194,8 @@ func surveyRouter(lab *testbed.Lab, d dissected, sender, receiver *testbed.Host)
 	m.Switches = bytes.HasPrefix(d.Data, target.Attrs().HardwareAddr)
 	if m.Switches {
 		return m, router.Do(func() error {
-			setting, _ := os.ReadFile("/proc/sys/net/bridge/bridge-nf-call-iptables") // not every kernel has it
-			m.Netfilter = bytes.HasPrefix(setting, []byte("1"))
+			setting := sysctl.Get("net/bridge/bridge-nf-call-iptables") // not every kernel has it
+			m.Netfilter = strings.HasPrefix(setting, "1")
 			return nil
 		})
 	}
