@@ -10,9 +10,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/kernel/osthread"
 	"github.com/overlayd/overlayd/internal/text/lazyregexp"
 )
 
@@ -84,7 +84,7 @@ func (n *Namespace) become(path string, command, env []string, etc string) error
 	// Only the calling thread switches. exec then makes it the whole process.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	if err := netns.Set(n.handle); err != nil {
+	if err := osthread.EnterNetwork(int(n.handle)); err != nil {
 		return fmt.Errorf("enter the network namespace %s: %w", n.full, err)
 	}
 	if err := setHostname(n.name); err != nil {

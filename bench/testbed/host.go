@@ -6,7 +6,6 @@ import (
 	"os/exec"
 	"path/filepath"
 
-	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/internal/kernel/osthread"
@@ -15,7 +14,7 @@ import (
 // Start starts a command with the host's network namespace and hostname. It shares this process's mounts.
 func (h *Host) Start(cmd *exec.Cmd) error {
 	return osthread.Disposable(func() error {
-		if err := netns.Set(h.handle); err != nil {
+		if err := osthread.EnterNetwork(int(h.handle)); err != nil {
 			return err
 		}
 		if err := setHostname(h.name); err != nil {

@@ -6,13 +6,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strings"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/kernel/osthread"
 	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/vtep/link/netname"
 )
@@ -115,24 +115,12 @@ func (n *Namespace) Do(f func() error) error {
 
 // enter does the work of Do on the calling goroutine.
 func (n *Namespace) enter(f func() error) error {
-	runtime.LockOSThread()
-	home, err := netns.Get()
-	if err != nil {
-		runtime.UnlockOSThread()
-		return fmt.Errorf("remember the network namespace of this thread: %w", err)
-	}
-	defer home.Close()
-	if err := netns.Set(n.handle); err != nil {
-		runtime.UnlockOSThread()
-		return fmt.Errorf("enter the network namespace %s: %w", n.full, err)
-	}
-	defer func() {
-		// A thread that cannot switch back stays locked and exits with this goroutine.
-		if netns.Set(home) == nil {
-			runtime.UnlockOSThread()
+	return osthread.Restoring(func() error {
+		if err := osthread.EnterNetwork(int(n.handle)); err != nil {
+			return fmt.Errorf("enter the network namespace %s: %w", n.full, err)
 		}
-	}()
-	return f()
+		return f()
+	})
 }
 
 // Start starts a command in the namespace. It shares this process's mounts.

@@ -9,6 +9,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/overlayd/overlayd/internal/kernel/nldump"
+	"github.com/overlayd/overlayd/internal/kernel/osthread"
 )
 
 // ForeignUplinks lists the namespace's default routes through devices that another program provided: physical devices,
@@ -17,7 +18,7 @@ import (
 //
 // For each route it returns the name of the peer or parent, or of its bridge; "" for a physical device.
 func (n *Namespace) ForeignUplinks() (names []string, err error) {
-	host, err := OpenNamespace(threadNamespace)
+	host, err := OpenNamespace(osthread.NetworkPath)
 	if err != nil {
 		return nil, err
 	}

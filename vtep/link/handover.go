@@ -10,6 +10,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/kernel/osthread"
 	"github.com/overlayd/overlayd/vtep/internal/offload"
 )
 
@@ -61,7 +62,7 @@ type Given struct {
 // In netns it also compares the interface with v.Given. Missing configuration sets Connected.Lacks, or is restored if
 // v.Again is set. Resize adds any missing routes of v.OnLink.
 func (s *Sandbox) Resize(netns string, v Veth) (out Connected, err error) {
-	for _, path := range []string{netns, threadNamespace} {
+	for _, path := range []string{netns, osthread.NetworkPath} {
 		c, err := OpenNamespace(path)
 		if errors.Is(err, ErrNoNamespace) {
 			continue

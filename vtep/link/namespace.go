@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"sync"
 
@@ -15,11 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/internal/kernel/nsfile"
+	"github.com/overlayd/overlayd/internal/kernel/osthread"
 	"github.com/overlayd/overlayd/vtep/link/netname"
 )
-
-// threadNamespace is the path of the network namespace that the calling thread is in.
-const threadNamespace = "/proc/thread-self/ns/net"
 
 // ErrNoNamespace means that there is no network namespace of that name or at that path.
 var ErrNoNamespace = errors.New("no such network namespace")
@@ -101,11 +98,11 @@ func openNamespace(path string) (*Namespace, error) {
 
 // newNamespace creates a network namespace without a name.
 func newNamespace() (n *Namespace, err error) {
-	err = onThread(func() (err error) {
-		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
+	err = osthread.Reusable(func() (err error) {
+		if err := osthread.NewNetwork(); err != nil {
 			return fmt.Errorf("make a network namespace: %w%s", err, privilegeHint(err))
 		}
-		n, err = openNamespace(threadNamespace)
+		n, err = openNamespace(osthread.NetworkPath)
 		return err
 	})
 	return n, err
@@ -127,7 +124,7 @@ func NamespaceID() (uint64, error) {
 	}
 	// Before Linux 5.14, fall back to the inode number, which a later namespace may reuse.
 	var st unix.Stat_t
-	if err := unix.Stat(threadNamespace, &st); err != nil {
+	if err := unix.Stat(osthread.NetworkPath, &st); err != nil {
 		return 0, fmt.Errorf("identify the network namespace: %w", err)
 	}
 	return st.Ino, nil
@@ -136,8 +133,8 @@ func NamespaceID() (uint64, error) {
 // Do calls f on a thread in the namespace and returns its error. Goroutines that f starts must end before f does.
 func (n *Namespace) Do(f func() error) error {
 	return n.withFD(func(fd int) error {
-		return onThread(func() error {
-			if err := unix.Setns(fd, unix.CLONE_NEWNET); err != nil {
+		return osthread.Reusable(func() error {
+			if err := osthread.EnterNetwork(fd); err != nil {
 				return fmt.Errorf("enter network namespace %s: %w%s", n.path, err, privilegeHint(err))
 			}
 			return f()
@@ -175,34 +172,6 @@ func (n *Namespace) Close() error {
 	fd := n.fd
 	n.fd = -1
 	return unix.Close(fd)
-}
-
-// onThread calls f on a separate thread, whose network namespace f may change. The thread is reused only if it is
-// back in its old namespace.
-func onThread(f func() error) error {
-	result := make(chan error, 1)
-	go func() {
-		runtime.LockOSThread()
-		if unix.Gettid() == unix.Getpid() {
-			// /proc/PID and /proc/net show the namespace of the main thread. While it is held, f gets another thread.
-			defer runtime.UnlockOSThread()
-			result <- onThread(f)
-			return
-		}
-		home, err := unix.Open(threadNamespace, unix.O_RDONLY|unix.O_CLOEXEC, 0)
-		if err != nil {
-			runtime.UnlockOSThread()
-			result <- fmt.Errorf("remember the network namespace of this thread: %w", err)
-			return
-		}
-		err = f()
-		if unix.Setns(home, unix.CLONE_NEWNET) == nil {
-			runtime.UnlockOSThread()
-		}
-		unix.Close(home)
-		result <- err
-	}()
-	return <-result
 }
 
 // privilegeHint returns advice to append to a permission error, or "".

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/internal/kernel/osthread"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 	"github.com/overlayd/overlayd/vtep/link/netname"
 )
@@ -136,7 +137,7 @@ func TestDoLeavesNoThreadBehind(t *testing.T) {
 	linktest.Must(t, err)
 	s, _ := open(t, newVNI(), 1<<42)
 	var home uint64
-	linktest.Must(t, onThread(func() (err error) { home, err = NamespaceID(); return err }))
+	linktest.Must(t, osthread.Reusable(func() (err error) { home, err = NamespaceID(); return err }))
 	wrong := errors.New("wrong")
 	var wg sync.WaitGroup
 	for range 50 {

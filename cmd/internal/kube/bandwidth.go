@@ -4,28 +4,22 @@ import (
 	"crypto/sha512"
 	"errors"
 	"fmt"
-	"runtime"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/kernel/osthread"
 )
 
 // probeShaping tries what the plugin bandwidth needs, in a network namespace of its own. On a kernel that lacks any of it, the
 // plugin would keep pods with bandwidth annotations from starting.
 func probeShaping() error {
-	done := make(chan error)
-	go func() {
-		runtime.LockOSThread()              // the thread ends with the goroutine, and the namespace with it
-		if unix.Gettid() == unix.Getpid() { // except for the main thread, so occupy that one
-			defer runtime.UnlockOSThread()
-			done <- probeShaping()
-		} else if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-			done <- fmt.Errorf("create a network namespace: %w", err)
-		} else {
-			done <- shape()
+	return osthread.Disposable(func() error {
+		if err := osthread.NewNetwork(); err != nil {
+			return fmt.Errorf("create a network namespace: %w", err)
 		}
-	}()
-	return <-done
+		return shape()
+	})
 }
 
 func shape() error {

@@ -19,11 +19,12 @@ type Namespace struct{ handle netns.NsHandle }
 // NewNamespace creates a namespace without IPv6, whose bridges bypass netfilter.
 func NewNamespace() (*Namespace, error) {
 	n := &Namespace{handle: netns.None()}
-	err := osthread.Disposable(func() (err error) {
-		n.handle, err = netns.New()
+	err := osthread.Disposable(func() error {
+		fd, err := osthread.OpenNewNetwork()
 		if err != nil {
 			return err
 		}
+		n.handle = netns.NsHandle(fd)
 		sysctls := map[string]string{
 			"bridge/bridge-nf-call-iptables":  "0",
 			"bridge/bridge-nf-call-arptables": "0",
@@ -49,7 +50,7 @@ func (n *Namespace) Do(f func() error) error {
 		return f()
 	}
 	return osthread.Disposable(func() error {
-		if err := netns.Set(n.handle); err != nil {
+		if err := osthread.EnterNetwork(int(n.handle)); err != nil {
 			return fmt.Errorf("enter a network namespace: %w", err)
 		}
 		return f()

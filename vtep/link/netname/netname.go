@@ -43,10 +43,7 @@ func Lock() (unlock func(), err error) {
 // drivers add, are down.
 func Make(name string) error {
 	err := osthread.Disposable(func() error {
-		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-			return err
-		}
-		fd, err := unix.Open("/proc/thread-self/ns/net", unix.O_RDONLY|unix.O_CLOEXEC, 0)
+		fd, err := osthread.OpenNewNetwork()
 		if err != nil {
 			return err
 		}

@@ -211,7 +211,7 @@ func visit(namespaces []Namespace, f func(ns Namespace, created time.Time)) (wor
 				continue
 			}
 			var st unix.Stat_t
-			entered := unix.Fstat(fd, &st) == nil && st.Ino == ns.Inode && unix.Setns(fd, unix.CLONE_NEWNET) == nil
+			entered := unix.Fstat(fd, &st) == nil && st.Ino == ns.Inode && osthread.EnterNetwork(fd) == nil
 			unix.Close(fd)
 			if entered {
 				f(ns, creation(&st))

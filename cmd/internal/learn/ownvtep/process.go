@@ -15,7 +15,6 @@ import (
 	"sync/atomic"
 	"syscall"
 
-	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/internal/kernel/osthread"
@@ -97,7 +96,7 @@ func start(ctx context.Context, s *site, program Program, stdout, stderr io.Writ
 
 // confine moves the calling thread to the student's host, and makes sure that what it starts has no capabilities.
 func confine(s *site) error {
-	if err := errors.Join(netns.Set(s.namespace), unix.Unshare(unix.CLONE_NEWUTS)); err != nil {
+	if err := errors.Join(osthread.EnterNetwork(int(s.namespace)), unix.Unshare(unix.CLONE_NEWUTS)); err != nil {
 		return err
 	}
 	return errors.Join(

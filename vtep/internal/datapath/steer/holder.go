@@ -15,6 +15,7 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/kernel/osthread"
 	"github.com/overlayd/overlayd/internal/kernel/vxlans"
 	"github.com/overlayd/overlayd/internal/supervise/fdstore"
 	"github.com/overlayd/overlayd/internal/text/printable"
@@ -23,10 +24,9 @@ import (
 )
 
 const (
-	thisNamespace = "/proc/thread-self/ns/net"
-	holderKey     = "holder" // in the descriptor store
-	holderName    = vxlans.OwnPrefix + "-port"
-	secondName    = vxlans.OwnPrefix + "-gpe"
+	holderKey  = "holder" // in the descriptor store
+	holderName = vxlans.OwnPrefix + "-port"
+	secondName = vxlans.OwnPrefix + "-gpe"
 	// Holders use a random VNI from this value up, because devices on one port need distinct VNIs.
 	firstHolderVNI = 0xff0000
 	tries          = 32
@@ -150,15 +150,15 @@ func (h *holder) makeDevices(at netip.AddrPort, store *fdstore.Store) error {
 }
 
 func (h *holder) makeNamespace() error {
-	here, err := link.OpenNamespace(thisNamespace)
+	here, err := link.OpenNamespace(osthread.NetworkPath)
 	if err != nil {
 		return err
 	}
 	defer here.Close()
-	return here.Do(func() (err error) { // Do restores the thread's namespace
-		err = unix.Unshare(unix.CLONE_NEWNET)
+	return here.Do(func() error { // Do restores the thread's namespace
+		fd, err := osthread.OpenNewNetwork()
 		if err == nil {
-			h.namespace, err = unix.Open(thisNamespace, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+			h.namespace = fd
 		}
 		return err
 	})
@@ -254,7 +254,7 @@ func (h *holder) attach(prog *ebpf.Program) error {
 		}
 		return nil
 	}
-	host, err := os.Open(thisNamespace)
+	host, err := os.Open(osthread.NetworkPath)
 	if err != nil {
 		return err
 	}
