@@ -2,7 +2,6 @@ package compare
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/netip"
 	"time"
@@ -15,8 +14,9 @@ import (
 	"github.com/overlayd/overlayd/bench/report"
 	"github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 )
 
 const (
@@ -154,15 +154,18 @@ func (b *bigTable) known(ctx context.Context, h *testbed.Host) (int, error) {
 
 // countFDB counts the kernel's FDB entries in the namespace of the calling thread.
 func countFDB() (int, error) {
-	req := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, unix.NLM_F_DUMP)
-	req.AddData(&netlink.Ndmsg{Family: unix.AF_BRIDGE})
-	n := 0
-	// Iterate, because a million decoded entries would take a gigabyte.
-	err := req.ExecuteIter(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGH, func([]byte) bool {
-		n++
-		return true
+	n, err := nldump.BestEffort(func() (int, error) {
+		req := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, unix.NLM_F_DUMP)
+		req.AddData(&netlink.Ndmsg{Family: unix.AF_BRIDGE})
+		n := 0
+		// Iterate, because a million decoded entries would take a gigabyte.
+		err := req.ExecuteIter(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGH, func([]byte) bool {
+			n++
+			return true
+		})
+		return n, err
 	})
-	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
+	if err != nil {
 		return 0, fmt.Errorf("count the entries of the vxlan devices: %w", err)
 	}
 	return n, nil

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
@@ -232,7 +233,7 @@ func (n *Namespace) awaitUp(ctx context.Context, link string) error {
 		if err != nil {
 			return fmt.Errorf("look at %s of %s: %w", link, n.name, err)
 		}
-		addrs, err := n.nl.AddrList(dev, unix.AF_INET6)
+		addrs, err := nldump.Retry(func() ([]netlink.Addr, error) { return n.nl.AddrList(dev, unix.AF_INET6) })
 		if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
 			return fmt.Errorf("list the addresses of %s of %s: %w", link, n.name, err)
 		}

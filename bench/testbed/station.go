@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 )
 
 // Station is a host or container on an overlay network.
@@ -41,7 +43,7 @@ func (s Station) MTUOn(network string) (int, error) {
 	if s.MAC == "" {
 		return s.MTU(s.Host.Device(network))
 	}
-	all, err := s.nl.LinkList()
+	all, err := nldump.Retry(s.nl.LinkList)
 	if err != nil {
 		return 0, fmt.Errorf("list the interfaces of %s: %w", s.name, err)
 	}

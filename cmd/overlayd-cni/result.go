@@ -12,7 +12,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 )
 
 // previous returns the prevResult of a configuration; an empty result if there is none.
@@ -74,7 +75,7 @@ func result(e *overlaydv1.Endpoint, a *skel.CmdArgs) (*current.Result, error) {
 
 // describe adds the address of one family, if there is one, and its default route.
 func describe(out *current.Result, l netlink.Link, family int, ips []string) error {
-	addresses, err := netlink.AddrList(l, family)
+	addresses, err := nldump.Addresses(l, family)
 	if err != nil {
 		return err
 	}
@@ -88,7 +89,7 @@ func describe(out *current.Result, l netlink.Link, family int, ips []string) err
 	if family == unix.AF_INET {
 		everything = net.IPNet{IP: net.IPv4zero.To4(), Mask: net.CIDRMask(0, 32)}
 	}
-	routes, err := netlink.RouteList(l, family)
+	routes, err := nldump.Routes(l, family)
 	if err != nil {
 		return err
 	}

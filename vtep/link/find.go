@@ -116,7 +116,7 @@ func (s *Sandbox) survivors(vni addr.VNI, known map[string]bool) (out []Survivor
 	peers := map[string]int{} // the index of the container's end, by ID
 	in := map[int][]string{}  // by the nsid of the container's namespace in the sandbox
 	err = s.Do(func() error {
-		links, err := nldump.Retry(netlink.LinkList)
+		links, err := nldump.Links()
 		if err != nil {
 			return fmt.Errorf("list the devices of bridge namespace %s: %w", s.name, err)
 		}

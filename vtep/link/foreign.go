@@ -51,7 +51,7 @@ func (n *Namespace) ForeignUplinks() (names []string, err error) {
 // foreignDefaultRoutes reads the default routes of the calling thread's namespace. It counts those through physical devices. For each
 // route through a device whose peer or parent is in host, it returns the index of that peer or parent.
 func foreignDefaultRoutes(host *Namespace) (physical int, parents []int, err error) {
-	routes, err := nldump.Retry(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
+	routes, err := nldump.Routes(nil, netlink.FAMILY_ALL)
 	if err != nil {
 		return 0, nil, err
 	}

@@ -43,7 +43,7 @@ func prepareGateway(l netlink.Link, id string) error {
 
 // Routers returns the names of the gateway interfaces in the calling thread's namespace.
 func Routers() ([]string, error) {
-	links, err := nldump.Retry(netlink.LinkList)
+	links, err := nldump.Links()
 	if err != nil {
 		return nil, fmt.Errorf("list devices: %w", err)
 	}

@@ -128,7 +128,7 @@ func (c *Namespace) WayTo(src, dst netip.Addr) (Way, error) {
 
 // neighbor fills in the next hop's MAC address from the neighbour table.
 func (w *Way) neighbor(device int) error {
-	all, err := nldump.Retry(func() ([]netlink.Neigh, error) { return netlink.NeighList(device, familyOf(w.NextHop)) })
+	all, err := nldump.Neighbors(device, familyOf(w.NextHop))
 	if err != nil {
 		return fmt.Errorf("list the neighbour table: %w", err)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/overlayd/overlayd/internal/kernel/holders"
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 	"github.com/overlayd/overlayd/internal/kernel/vxlans"
 )
 
@@ -73,7 +74,7 @@ func UDPPortOwner(a netip.AddrPort) string {
 	if len(devices) > 0 {
 		return join(vxlans.Owners(devices))
 	}
-	links, _ := netlink.LinkList()
+	links, _ := nldump.Links()
 	for _, l := range links {
 		if d, ok := l.(*netlink.Geneve); ok && d.Dport == a.Port() {
 			return "geneve device " + d.Name

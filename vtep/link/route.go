@@ -46,7 +46,7 @@ func HasAddress(a netip.Addr) (device string, ok bool) {
 	if !a.IsValid() {
 		return "", false
 	}
-	addrs, err := nldump.Retry(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, familyOf(a)) })
+	addrs, err := nldump.Addresses(nil, familyOf(a))
 	if err != nil {
 		return "", false
 	}
@@ -104,14 +104,12 @@ func carries(size int, a netip.Addr) bool { return !a.Is6() || size >= int(mtu.M
 
 // listRoutes returns the routes of a's family in a table.
 func listRoutes(a netip.Addr, table int) ([]netlink.Route, error) {
-	return nldump.Retry(func() ([]netlink.Route, error) {
-		return netlink.RouteListFiltered(familyOf(a), &netlink.Route{Table: table}, netlink.RT_FILTER_TABLE)
-	})
+	return nldump.FilteredRoutes(familyOf(a), &netlink.Route{Table: table}, netlink.RT_FILTER_TABLE)
 }
 
 // listAddresses returns the addresses of a device, or of all if l is nil.
 func listAddresses(l netlink.Link) ([]netlink.Addr, error) {
-	return nldump.Retry(func() ([]netlink.Addr, error) { return netlink.AddrList(l, netlink.FAMILY_ALL) })
+	return nldump.Addresses(l, netlink.FAMILY_ALL)
 }
 
 // routesOf returns the routes of a device in one table, or in all with RT_TABLE_UNSPEC. The kernel filters the dump,

@@ -171,7 +171,7 @@ func (s *Sandbox) Remove() error {
 	defer unlock()
 	// Delete the devices explicitly. Namespace cleanup is asynchronous, and waits for the last user.
 	err = s.Do(func() error {
-		links, err := nldump.Retry(netlink.LinkList)
+		links, err := nldump.Links()
 		if err != nil {
 			return fmt.Errorf("list devices: %w", err)
 		}

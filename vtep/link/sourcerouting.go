@@ -53,7 +53,7 @@ func (r *repair) ownTable(l netlink.Link, v Veth, p netip.Prefix) error {
 	if err != nil {
 		return err
 	}
-	rules, err := nldump.Retry(func() ([]netlink.Rule, error) { return netlink.RuleList(family) })
+	rules, err := nldump.Rules(family)
 	if err != nil {
 		return err
 	}

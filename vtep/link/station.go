@@ -32,7 +32,7 @@ type Devices struct {
 
 // ListDevices returns the devices and addresses of the calling thread's namespace.
 func ListDevices() (*Devices, error) {
-	links, err := nldump.Retry(netlink.LinkList)
+	links, err := nldump.Links()
 	if err != nil {
 		return nil, fmt.Errorf("list the host's devices: %w", err)
 	}

@@ -273,7 +273,7 @@ func removeVeth(dev, mark string) error {
 func (s *Sandbox) Inventory() (tags map[string]uint32, mtu int, err error) {
 	tags = map[string]uint32{}
 	err = s.Do(func() error {
-		links, err := nldump.Retry(netlink.LinkList)
+		links, err := nldump.Links()
 		if err != nil {
 			return fmt.Errorf("list the devices of bridge namespace %s: %w", s.name, err)
 		}

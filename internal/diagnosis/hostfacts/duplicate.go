@@ -13,6 +13,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 )
 
 // answerTime is the timeout for a reply to an ARP probe.
@@ -35,7 +37,7 @@ func FindDuplicate(ctx context.Context, a netip.Addr) (*Duplicate, error) {
 	if err != nil {
 		return nil, err
 	}
-	addresses, _ := netlink.AddrList(nil, netlink.FAMILY_V4) // an error counts as no address
+	addresses, _ := nldump.Addresses(nil, netlink.FAMILY_V4) // an error counts as no address
 	at := slices.IndexFunc(addresses, func(o netlink.Addr) bool { return o.IP.Equal(a.AsSlice()) })
 	i := slices.IndexFunc(devices, func(d net.Interface) bool { return at >= 0 && d.Index == addresses[at].LinkIndex })
 	if i < 0 || len(devices[i].HardwareAddr) != 6 || devices[i].Flags&net.FlagBroadcast == 0 {
@@ -103,8 +105,8 @@ func probeARP(ctx context.Context, d net.Interface, a netip.Addr, pass func(net.
 // isRouter reports whether a MAC address belongs to a gateway on a device.
 func isRouter(d net.Interface, mac net.HardwareAddr) bool {
 	// An error counts as no router.
-	routes, _ := netlink.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{LinkIndex: d.Index}, netlink.RT_FILTER_OIF)
-	known, _ := netlink.NeighList(d.Index, netlink.FAMILY_V4)
+	routes, _ := nldump.FilteredRoutes(netlink.FAMILY_V4, &netlink.Route{LinkIndex: d.Index}, netlink.RT_FILTER_OIF)
+	known, _ := nldump.Neighbors(d.Index, netlink.FAMILY_V4)
 	return slices.ContainsFunc(known, func(n netlink.Neigh) bool {
 		return bytes.Equal(n.HardwareAddr, mac) && slices.ContainsFunc(routes, func(r netlink.Route) bool { return r.Gw.Equal(n.IP) })
 	})

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/internal/diagnosis/fix"
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 )
 
 // Neighbors is the state of the kernel's neighbour table for one family. All network namespaces share it.
@@ -30,9 +31,11 @@ const (
 // ReadNeighbors returns the tables of IPv4 and IPv6.
 func ReadNeighbors() ([]Neighbors, error) {
 	const header = 4 // struct ndtmsg
-	req := nl.NewNetlinkRequest(unix.RTM_GETNEIGHTBL, unix.NLM_F_DUMP)
-	req.AddRawData(make([]byte, header)) // of all families
-	answers, err := req.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGHTBL)
+	answers, err := nldump.Retry(func() ([][]byte, error) {
+		req := nl.NewNetlinkRequest(unix.RTM_GETNEIGHTBL, unix.NLM_F_DUMP)
+		req.AddRawData(make([]byte, header)) // of all families
+		return req.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGHTBL)
+	})
 	if err != nil {
 		return nil, fmt.Errorf("read the neighbour tables: %w", err)
 	}
@@ -84,7 +87,7 @@ func (n Neighbors) nearlyFull() bool {
 
 // permanent returns how many entries of this namespace are permanent. These do not count towards the limit.
 func permanent(family int) (count uint32) {
-	all, err := netlink.NeighList(0, family)
+	all, err := nldump.Neighbors(0, family)
 	if err != nil {
 		return 0
 	}

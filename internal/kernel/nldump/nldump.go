@@ -22,8 +22,13 @@ func Retry[T any](dump func() (T, error)) (result T, err error) {
 // BestEffort is Retry for a caller that only reports. It accepts the last result on a host that never stops changing.
 func BestEffort[T any](dump func() (T, error)) (T, error) {
 	result, err := Retry(dump)
+	return result, IgnoreInterrupted(err)
+}
+
+// IgnoreInterrupted returns nil if err says that every attempt was interrupted, and otherwise err.
+func IgnoreInterrupted(err error) error {
 	if errors.Is(err, netlink.ErrDumpInterrupted) {
-		err = nil
+		return nil
 	}
-	return result, err
+	return err
 }

@@ -14,7 +14,7 @@ import (
 
 // Main lists the main routing table, in both families.
 func Main() ([]netlink.Route, error) {
-	routes, err := nldump.Retry(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
+	routes, err := nldump.Routes(nil, netlink.FAMILY_ALL)
 	if err != nil {
 		return nil, fmt.Errorf("list the routes: %w", err)
 	}

@@ -2,12 +2,15 @@ package rtnl
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"sync"
 	"syscall"
 
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 )
 
 // Conn is a socket for a series of queries. The first query opens it, in the network namespace of the calling thread.
@@ -42,8 +45,18 @@ func (c *Conn) Get(req *nl.NetlinkRequest) (answer []byte, err error) {
 	return answer, err
 }
 
-// Each calls f for each message that answers a request without NLM_F_ACK. f must not keep its argument. Each does not report that a
-// change has interrupted a dump.
+// Dump returns the messages that answer a request with NLM_F_DUMP, which it repeats as nldump.Retry does. data follows the netlink header.
+func (c *Conn) Dump(kind int, data []byte) ([][]byte, error) {
+	return nldump.Retry(func() (messages [][]byte, err error) {
+		req := nl.NewNetlinkRequest(kind, unix.NLM_F_DUMP)
+		req.AddRawData(data)
+		err = c.Each(req, func(message []byte) { messages = append(messages, bytes.Clone(message)) })
+		return messages, err
+	})
+}
+
+// Each calls f for each message that answers a request without NLM_F_ACK. f must not keep its argument. Each returns
+// nl.ErrDumpInterrupted after a dump that a change has interrupted.
 func (c *Conn) Each(req *nl.NetlinkRequest, f func(message []byte)) error {
 	if !c.open {
 		fd, err := socket(unix.NETLINK_ROUTE)
@@ -66,6 +79,7 @@ func (c *Conn) Each(req *nl.NetlinkRequest, f func(message []byte)) error {
 func (c *Conn) receive(f func(message []byte)) error {
 	buf := datagrams.Get().(*datagram)
 	defer datagrams.Put(buf)
+	var interrupted error
 	for {
 		n, from, err := unix.Recvfrom(c.fd, buf[:], 0)
 		if err != nil {
@@ -79,8 +93,11 @@ func (c *Conn) receive(f func(message []byte)) error {
 			return err
 		}
 		for _, m := range messages {
+			if m.Header.Flags&unix.NLM_F_DUMP_INTR != 0 {
+				interrupted = nl.ErrDumpInterrupted
+			}
 			if m.Header.Type == unix.NLMSG_ERROR || m.Header.Type == unix.NLMSG_DONE {
-				return errorOf(m.Data)
+				return cmp.Or(errorOf(m.Data), interrupted)
 			}
 			f(m.Data)
 			if m.Header.Flags&unix.NLM_F_MULTI == 0 {

@@ -47,3 +47,30 @@ func TestSeriesOfQueries(t *testing.T) {
 		}
 	}
 }
+
+func TestInterruptedDump(t *testing.T) {
+	linktest.Enter(t)
+	added := 0
+	add := func() {
+		added++
+		linktest.Must(t, netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: fmt.Sprint("a", added)}, PeerName: fmt.Sprint("b", added)}))
+	}
+	const pairs = 50 // more than fit into the datagrams that the kernel prepares ahead
+	for range pairs {
+		add()
+	}
+	var c Conn
+	defer c.Close()
+	err := c.Each(linkRequest(0, unix.NLM_F_DUMP), func([]byte) {
+		if added == pairs {
+			add()
+		}
+	})
+	if !errors.Is(err, netlink.ErrDumpInterrupted) {
+		t.Errorf("a new device during the dump gives %v", err)
+	}
+	messages, err := c.Dump(unix.RTM_GETLINK, make([]byte, unix.SizeofIfInfomsg))
+	if want := len(linktest.Devices(t)); err != nil || len(messages) != want {
+		t.Errorf("the next dump has %d devices and error %v, want %d", len(messages), err, want)
+	}
+}

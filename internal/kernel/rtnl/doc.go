@@ -4,5 +4,5 @@
 // Package netlink opens a socket for each request, registers it with the poller, and clears 64 KB for each answer. That costs several
 // times as much as the kernel's work, so the queries that the daemon repeats while it is idle use a Conn.
 //
-// Its types are not safe for concurrent use. There are no goroutines. The package imports nothing of this module. Linux only.
+// Its types are not safe for concurrent use. There are no goroutines. The package imports only nldump of this module. Linux only.
 package rtnl

@@ -68,8 +68,8 @@ func uplinks(all []device) []string {
 }
 
 func readDevices() ([]device, error) {
-	links, err := nldump.Retry(netlink.LinkList)
-	addresses, aerr := nldump.Retry(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+	links, err := nldump.Links()
+	addresses, aerr := nldump.Addresses(nil, netlink.FAMILY_ALL)
 	routes, rerr := route.Main()
 	if err := errors.Join(err, aerr, rerr); err != nil {
 		return nil, fmt.Errorf("list the devices that lead out of this host: %w", err)

@@ -36,7 +36,7 @@ func readRouting(routes bool) (have routing, foreign foreignRules, err error) {
 	}
 	foreign.steeringPriority = lastSteeringPriority
 	for _, family := range []int{unix.AF_INET, unix.AF_INET6} {
-		rules, err := nldump.Retry(func() ([]netlink.Rule, error) { return netlink.RuleList(family) })
+		rules, err := nldump.Rules(family)
 		unsupported := errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EAFNOSUPPORT) // a kernel may lack policy routing or IPv6
 		if err != nil && !unsupported {
 			return have, foreign, fmt.Errorf("list the routing rules: %w", err)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/diagnosis/slowpath"
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 )
 
 // protected returns an error if an IPsec policy covers packets between local and peer, in either direction, because
@@ -22,7 +23,7 @@ func (s *Survey) protected(local, peer netip.Addr) error {
 	all, known := s.policy[family]
 	if !known {
 		var err error
-		all, err = netlink.XfrmPolicyList(family)
+		all, err = nldump.IPsecPolicies(family)
 		switch {
 		case errors.Is(err, unix.EPROTONOSUPPORT), errors.Is(err, unix.EOPNOTSUPP),
 			errors.Is(err, unix.ECONNREFUSED), errors.Is(err, unix.EAFNOSUPPORT):

@@ -14,6 +14,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/kernel/holders"
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/internal/netfilter/balance"
 	"github.com/overlayd/overlayd/internal/netfilter/firewall"
@@ -77,7 +78,7 @@ func opaqueDevice(name string, arp bool) (out []string) {
 	} else if a.RawFlags&unix.IFF_NOARP != 0 || arp && ignoresARP(name) {
 		out = append(out, "ARP turned off on "+name)
 	}
-	qdiscs, _ := netlink.QdiscList(device)
+	qdiscs, _ := nldump.Qdiscs(device)
 	for _, q := range qdiscs {
 		s := q.Attrs().Statistics
 		mayDrop := slices.Contains([]string{"netem", "blackhole", "ingress", "clsact"}, q.Type())
@@ -96,14 +97,14 @@ func ignoresARP(device string) bool {
 
 func opaqueRouting(p firewall.Packet) (out []string) {
 	family := nl.GetIPFamily(p.Dst.AsSlice())
-	rules, _ := netlink.RuleList(family)
+	rules, _ := nldump.Rules(family)
 	if slices.ContainsFunc(rules, func(r netlink.Rule) bool {
 		bySocket := r.IPProto != 0 || r.Dport != nil || r.Sport != nil || r.UIDRange != nil
 		return bySocket && r.Protocol != balance.ReplyProtocol
 	}) {
 		out = append(out, "routing rules by protocol, port or user (`ip rule`)")
 	}
-	policies, _ := netlink.XfrmPolicyList(family)
+	policies, _ := nldump.IPsecPolicies(family)
 	covers := func(n *net.IPNet) bool { return n == nil || n.Contains(p.Src.AsSlice()) || n.Contains(p.Dst.AsSlice()) }
 	if slices.ContainsFunc(policies, func(x netlink.XfrmPolicy) bool {
 		return covers(x.Src) && covers(x.Dst) && (x.Action != netlink.XFRM_POLICY_ALLOW || len(x.Tmpls) > 0)

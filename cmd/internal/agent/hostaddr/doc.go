@@ -4,5 +4,5 @@
 // server or a gateway with an address in that subnet is then out of the host's reach.
 //
 // Local acts in the network namespace of the calling thread. There are no goroutines. The package imports internal/netfilter/ruleset
-// and internal/kernel/route of this module, and nothing else. Linux only.
+// and internal/kernel of this module, and nothing else. Linux only.
 package hostaddr

@@ -9,6 +9,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 	"github.com/overlayd/overlayd/internal/kernel/route"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 )
@@ -63,12 +64,17 @@ func (l Local) survey(allRoutes bool) Host {
 	own := gatewayInterfaces(allRoutes)
 	allTables := &netlink.Route{Table: unix.RT_TABLE_UNSPEC}
 	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
-		_ = netlink.RouteListFilteredIter(family, allTables, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
-			wanted := allRoutes || route.IsDefault(route.Destination(&r))
-			if wanted && !own(r.LinkIndex) { // a route by a gateway interface leads into the overlay
-				c.addRoute(&r)
-			}
-			return true
+		earlier := c.host.Routes
+		c.host.Routes, _ = nldump.Retry(func() ([]netip.Prefix, error) {
+			c.host.Routes = earlier // without those of an interrupted attempt
+			err := netlink.RouteListFilteredIter(family, allTables, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
+				wanted := allRoutes || route.IsDefault(route.Destination(&r))
+				if wanted && !own(r.LinkIndex) { // a route by a gateway interface leads into the overlay
+					c.addRoute(&r)
+				}
+				return true
+			})
+			return c.host.Routes, err
 		})
 	}
 	return c.host
@@ -117,7 +123,7 @@ func gatewayInterfaces(many bool) func(index int) bool {
 		}
 	}
 	all := map[int]bool{}
-	links, _ := netlink.LinkList()
+	links, _ := nldump.Links()
 	for _, l := range links {
 		all[l.Attrs().Index] = own(l)
 	}

@@ -106,11 +106,11 @@ func (h *host) defaults() map[*device][]netip.Prefix {
 // inspect calls use with a snapshot of this host. port is the VXLAN port, which routing rules may match. After an error the
 // caller must discard what use has computed.
 func inspect(port uint16, use func(*host)) (failed error) {
-	links, err := nldump.Retry(netlink.LinkList)
+	links, err := nldump.Links()
 	if err != nil {
 		return fmt.Errorf("list the interfaces: %w", err)
 	}
-	addresses, err := nldump.Retry(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+	addresses, err := nldump.Addresses(nil, netlink.FAMILY_ALL)
 	if err != nil {
 		return fmt.Errorf("list the addresses: %w", err)
 	}

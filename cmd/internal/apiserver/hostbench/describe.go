@@ -14,7 +14,8 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 	"github.com/overlayd/overlayd/internal/lab/benchhost"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/internal/text/printable"
@@ -74,7 +75,7 @@ func describe(p *vtep.PathStatus) *overlaydv1.BenchHost {
 	if mbits, err := new(ethtool.EthtoolCmd).CmdGet(p.Device); err == nil && mbits != math.MaxUint32 && !virtual {
 		h.Speed = float64(mbits) * 1e6
 	}
-	qdiscs, _ := netlink.QdiscList(l)
+	qdiscs, _ := nldump.Qdiscs(l)
 	for _, q := range qdiscs {
 		if slices.Contains([]string{"tbf", "htb", "hfsc", "cake", "netem"}, q.Type()) {
 			h.Shaper = q.Type()

@@ -10,7 +10,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/agent/endpoint"
 	"github.com/overlayd/overlayd/cmd/internal/netpolicy"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/internal/kernel/nldump"
 	"github.com/overlayd/overlayd/internal/policy"
 	"github.com/overlayd/overlayd/internal/policy/coverage"
@@ -189,7 +189,7 @@ func foreignInterfaces(own []*endpoint.Record) (foreign []string, unknown string
 	if err == nil {
 		defer ns.Close()
 		err = ns.Do(func() (err error) {
-			links, err = nldump.Retry(netlink.LinkList)
+			links, err = nldump.Links()
 			return err
 		})
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 	"github.com/overlayd/overlayd/internal/kernel/route"
 	lookup "github.com/overlayd/overlayd/internal/kernel/route"
 	"github.com/overlayd/overlayd/internal/kernel/sysctl"
@@ -129,7 +130,7 @@ func routeReplies(t *balance.Task) error {
 
 // pruneRules deletes overlayd's reply rules that are not wanted. It takes the rules that exist out of wanted.
 func pruneRules(family int, wanted map[replyRule]bool) (errs []error) {
-	have, _ := netlink.RuleList(family) // a kernel may lack IPv6 or policy routing; adding a rule then fails too
+	have, _ := nldump.Rules(family) // a kernel may lack IPv6 or policy routing; adding a rule then fails too
 	for _, r := range have {
 		if r.Protocol != replyProtocol {
 			continue // not overlayd's
@@ -152,7 +153,7 @@ func pruneRules(family int, wanted map[replyRule]bool) (errs []error) {
 // pruneRoutes deletes overlayd's reply routes that are not wanted, in all tables. It takes the routes that exist out of wanted.
 func pruneRoutes(wanted map[replyRoute]bool) (errs []error) {
 	filter := &netlink.Route{Protocol: replyProtocol}
-	have, err := netlink.RouteListFiltered(netlink.FAMILY_ALL, filter, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_PROTOCOL)
+	have, err := nldump.FilteredRoutes(netlink.FAMILY_ALL, filter, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_PROTOCOL)
 	if !errors.Is(err, netlink.ErrDumpInterrupted) {
 		errs = append(errs, err)
 	}

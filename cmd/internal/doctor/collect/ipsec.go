@@ -10,12 +10,13 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 )
 
 // ipsecPolicies returns the policies that stop UDP. Those of Docker's encrypted overlays need a mark. No key leaves this function.
 func ipsecPolicies() (out []facts.IPsecPolicy) {
 	hasSAs := sync.OnceValue(func() bool {
-		all, err := netlink.XfrmStateList(netlink.FAMILY_ALL)
+		all, err := nldump.IPsecStates(netlink.FAMILY_ALL)
 		return err != nil || slices.ContainsFunc(all, func(s netlink.XfrmState) bool { return s.Spi != 0 })
 	})
 	prefix := func(n *net.IPNet) netip.Prefix {
@@ -25,7 +26,7 @@ func ipsecPolicies() (out []facts.IPsecPolicy) {
 		bits, _ := n.Mask.Size()
 		return netip.PrefixFrom(address(n.IP), bits)
 	}
-	policies, _ := netlink.XfrmPolicyList(netlink.FAMILY_ALL) // a kernel may lack IPsec
+	policies, _ := nldump.IPsecPolicies(netlink.FAMILY_ALL) // a kernel may lack IPsec
 	for _, p := range policies {
 		forHostTraffic := p.Dir <= netlink.XFRM_DIR_OUT && p.Mark == nil && p.Ifid == 0
 		coversUDP := p.Proto == 0 || p.Proto == unix.IPPROTO_UDP
@@ -52,6 +53,6 @@ func dockerEncrypts(mtu int) bool {
 	if mtu == byDefault || mtu%4 != 0 {
 		return mtu == byDefault
 	}
-	policies, _ := netlink.XfrmPolicyList(netlink.FAMILY_ALL) // a kernel may lack IPsec
+	policies, _ := nldump.IPsecPolicies(netlink.FAMILY_ALL) // a kernel may lack IPsec
 	return slices.ContainsFunc(policies, func(p netlink.XfrmPolicy) bool { return p.Mark != nil && p.Mark.Value == dockerMark })
 }

@@ -94,7 +94,7 @@ func address(ip []byte) netip.Addr {
 }
 
 func readShapers(host *facts.Namespace) {
-	qdiscs, _ := netlink.QdiscList(nil) // an error counts as none
+	qdiscs, _ := nldump.Qdiscs(nil) // an error counts as none
 	for _, q := range qdiscs {
 		l, s := host.Link(q.Attrs().LinkIndex), q.Attrs().Statistics
 		isShaper := q.Type() == "netem" || q.Type() == "tbf"

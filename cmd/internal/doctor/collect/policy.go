@@ -7,13 +7,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 	"github.com/overlayd/overlayd/internal/kernel/route"
 )
 
 // diversions looks up the host's routes to its own containers, and returns those that a routing rule overrides, as VPN clients do.
 func diversions(host *facts.Namespace) (out []facts.Diversion) {
 	const most = 256
-	rules, _ := netlink.RuleList(netlink.FAMILY_ALL) // a kernel may lack policy routing
+	rules, _ := nldump.Rules(netlink.FAMILY_ALL) // a kernel may lack policy routing
 	if !slices.ContainsFunc(rules, func(r netlink.Rule) bool {
 		return r.Table > 0 && (r.Table < unix.RT_TABLE_DEFAULT || r.Table > unix.RT_TABLE_LOCAL)
 	}) {

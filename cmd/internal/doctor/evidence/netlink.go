@@ -11,15 +11,10 @@ import (
 	"github.com/overlayd/overlayd/internal/kernel/rtnl"
 )
 
-func dumpRequest(kind int, data []byte) *nl.NetlinkRequest {
-	r := nl.NewNetlinkRequest(kind, unix.NLM_F_DUMP)
-	r.AddRawData(data)
-	return r
-}
-
 // dumpSockets calls each for the messages that answer a sock_diag request. A failure ends the list.
 func dumpSockets(request []byte, each func(message []byte)) {
-	r := dumpRequest(unix.SOCK_DIAG_BY_FAMILY, request)
+	r := nl.NewNetlinkRequest(unix.SOCK_DIAG_BY_FAMILY, unix.NLM_F_DUMP)
+	r.AddRawData(request)
 	_ = r.ExecuteIter(unix.NETLINK_SOCK_DIAG, 0, func(message []byte) bool { each(message); return true })
 }
 
@@ -69,14 +64,16 @@ func readDevices(into reading) {
 	request := binary.NativeEndian.AppendUint32(make([]byte, 8), 1<<(link64-1))
 	var conn rtnl.Conn
 	defer conn.Close()
-	_ = conn.Each(dumpRequest(unix.RTM_GETSTATS, request), func(m []byte) {
+	devices, _ := conn.Dump(unix.RTM_GETSTATS, request)
+	for _, m := range devices {
 		for kind, stats := range attributes(m, statsLen) {
 			if kind == link64 {
 				parseDevice(int(word(m, 4)), stats, into)
 			}
 		}
-	})
-	_ = conn.Each(dumpRequest(unix.RTM_GETQDISC, make([]byte, qdiscLen)), func(m []byte) {
+	}
+	qdiscs, _ := conn.Dump(unix.RTM_GETQDISC, make([]byte, qdiscLen))
+	for _, m := range qdiscs {
 		c, share := facts.Counter{Name: facts.QueueDrops, Device: int(word(m, 4))}, facts.Share{}
 		for kind, value := range attributes(m, qdiscLen) {
 			switch kind {
@@ -90,7 +87,7 @@ func readDevices(into reading) {
 		if c.Queue != "mq" && c.Queue != "mqprio" { // these repeat the sums of their children
 			into.set(c, into[c].Plus(share))
 		}
-	})
+	}
 }
 
 func parseDevice(index int, stats []byte, into reading) {

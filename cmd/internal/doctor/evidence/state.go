@@ -16,6 +16,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
 	"github.com/overlayd/overlayd/internal/kernel/holders"
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 	"github.com/overlayd/overlayd/internal/kernel/procfile"
 	"github.com/overlayd/overlayd/internal/kernel/route"
 	"github.com/overlayd/overlayd/internal/kernel/sysctl"
@@ -187,13 +188,16 @@ func (in *inspector) rejected(to netip.Addr, errno unix.Errno) *facts.RouteLooku
 		unix.RTN_PROHIBIT:    {"prohibit", unix.EACCES},
 	}
 	if in.rejects == nil {
-		in.rejects = []netlink.Route{}
 		// If the dump fails, no route is named.
-		_ = netlink.RouteListFilteredIter(netlink.FAMILY_ALL, &netlink.Route{}, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
-			if kinds[r.Type].name != "" {
-				in.rejects = append(in.rejects, r)
-			}
-			return true
+		in.rejects, _ = nldump.Retry(func() ([]netlink.Route, error) {
+			found := []netlink.Route{}
+			err := netlink.RouteListFilteredIter(netlink.FAMILY_ALL, &netlink.Route{}, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
+				if kinds[r.Type].name != "" {
+					found = append(found, r)
+				}
+				return true
+			})
+			return found, err
 		})
 	}
 	way, bits := &facts.RouteLookup{Error: unix.ErrnoName(errno)}, -1
@@ -227,7 +231,7 @@ func filters(index int) (out []facts.Filter) {
 				out = append(out, facts.Filter{Device: index, Hook: hook.name, Kind: "tcx", Name: programName(p.ID)})
 			}
 		}
-		classic, _ := netlink.FilterList(device, hook.parent)
+		classic, _ := nldump.Filters(device, hook.parent)
 		for _, f := range classic {
 			found := facts.Filter{Device: index, Hook: hook.name, Kind: f.Type()}
 			if program, ok := f.(*netlink.BpfFilter); ok {

@@ -9,7 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/trace"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 	"github.com/overlayd/overlayd/vtep"
 )
 
@@ -47,7 +48,7 @@ func natSource(r *vtep.Passage) netip.Addr {
 	if r.Way.Src.Is6() {
 		family = netlink.FAMILY_V6
 	}
-	own, _ := netlink.AddrList(device, family) // without them, the source is unknown
+	own, _ := nldump.Addresses(device, family) // without them, the source is unknown
 	return masqueradeSource(own, r.Way.NextHop)
 }
 

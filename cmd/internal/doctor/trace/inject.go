@@ -14,11 +14,12 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/checksum"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/suppress"
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 	"github.com/overlayd/overlayd/vtep"
 )
 
@@ -85,7 +86,7 @@ func (o *Observer) Inject(ctx context.Context, f Flow, d *Datagram) (Fate, error
 	outer.Src, t.injected = somePort(outer.Src), true
 	var filtered bool
 	if err := o.places[0].ns.Do(func() error {
-		qdiscs, _ := netlink.QdiscList(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: uplink.index}}) // the device may be gone
+		qdiscs, _ := nldump.Qdiscs(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: uplink.index}}) // the device may be gone
 		filtered = slices.ContainsFunc(qdiscs, func(q netlink.Qdisc) bool { return q.Type() == "ingress" || q.Type() == "clsact" })
 		return sendRaw(outer.Dst.Addr(), ipPacket(outer, d.payload(f), 0))
 	}); err != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 	routes "github.com/overlayd/overlayd/internal/kernel/route"
 	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 )
@@ -62,7 +63,7 @@ func RouteOf(src, dst netip.Addr, in string) (*RouteChoice, error) {
 		w.Metric, w.Protocol = entry.metric, entry.protocol
 	}
 	// The lists below only add details, so their errors do not count.
-	own, _ := netlink.AddrList(out, family)
+	own, _ := nldump.Addresses(out, family)
 	for _, a := range own {
 		if p := prefixOf(a.IPNet); p.Masked() == w.Route && !r.gateway.IsValid() {
 			w.Address = cmp.Or(w.Address, p)
@@ -75,7 +76,7 @@ func RouteOf(src, dst netip.Addr, in string) (*RouteChoice, error) {
 		w.Next = nextBest(main, dst, r.index)
 		return w, nil
 	}
-	rules, _ := netlink.RuleList(family)
+	rules, _ := nldump.Rules(family)
 	w.Rule = selecting(rules, w.Table, src, dst, cmp.Or(in, "lo"))
 	for _, r := range main {
 		if p := routes.Destination(&r); p.Contains(dst) && !routes.IsDefault(p) && p.Bits() > w.Main.Bits() {
@@ -129,7 +130,7 @@ func IgnoresRA(to netip.Addr) cause.Args {
 			continue
 		}
 		name := uplink.Attrs().Name
-		own, _ := netlink.AddrList(uplink, netlink.FAMILY_V6)
+		own, _ := nldump.Addresses(uplink, netlink.FAMILY_V6)
 		autoconfigured := slices.ContainsFunc(own, func(a netlink.Addr) bool { return a.Flags&unix.IFA_F_PERMANENT == 0 })
 		if autoconfigured && sysctl.Int("net/ipv6/conf/"+name+"/forwarding") != 0 && sysctl.Int("net/ipv6/conf/"+name+"/accept_ra") == 1 {
 			accept := verdict.Sysctl("net/ipv6/conf/"+name+"/accept_ra", 2, verdict.OnHost)

@@ -14,6 +14,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/kernel/holders"
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 	routes "github.com/overlayd/overlayd/internal/kernel/route"
 	"github.com/overlayd/overlayd/internal/kernel/rtnl"
 	"github.com/overlayd/overlayd/internal/kernel/sysctl"
@@ -161,7 +162,7 @@ func (s *scene) filtered() firewall.Packet {
 
 // neighbor returns the entry for an address, or nil.
 func neighbor(d *device, a netip.Addr) *netlink.Neigh {
-	all, _ := netlink.NeighList(d.index, nl.GetIPFamily(a.AsSlice())) // the device may be gone
+	all, _ := nldump.Neighbors(d.index, nl.GetIPFamily(a.AsSlice())) // the device may be gone
 	if i := slices.IndexFunc(all, func(n netlink.Neigh) bool { return address(n.IP) == a }); i >= 0 {
 		return &all[i]
 	}
@@ -169,7 +170,7 @@ func neighbor(d *device, a netip.Addr) *netlink.Neigh {
 }
 
 func fdb(mac addr.MAC) []netlink.Neigh {
-	all, _ := netlink.NeighList(0, unix.AF_BRIDGE) // fails without the bridge module
+	all, _ := nldump.Neighbors(0, unix.AF_BRIDGE) // fails without the bridge module
 	return slices.DeleteFunc(all, func(n netlink.Neigh) bool { return !bytes.Equal(n.HardwareAddr, mac[:]) })
 }
 
@@ -183,7 +184,8 @@ func (s *scene) readBridge(bridge, in *device) {
 	}
 	flags := func(d *device) (f netlink.Protinfo) {
 		if d != nil {
-			f, _ = netlink.LinkGetProtinfo(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: d.index}}) // the port may be gone
+			port := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: d.index}}
+			f, _ = nldump.Retry(func() (netlink.Protinfo, error) { return netlink.LinkGetProtinfo(port) }) // the port may be gone
 		}
 		return f
 	}
@@ -212,7 +214,7 @@ func (s *scene) readTunnel(d *device) {
 			break
 		}
 	}
-	entries, _ := netlink.NeighList(d.index, unix.AF_BRIDGE) // they only add details
+	entries, _ := nldump.Neighbors(d.index, unix.AF_BRIDGE) // they only add details
 	for _, n := range entries {
 		if n.IP != nil && !slices.Contains(t.vteps, n.IP.String()) {
 			t.vteps = append(t.vteps, n.IP.String())

@@ -12,6 +12,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/kerneldrops"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/kernel/holders"
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/internal/kernel/vxlans"
 	"github.com/overlayd/overlayd/internal/netfilter/firewall"
@@ -175,7 +176,7 @@ func (k *stackScene) readSockets(tunnel bool) {
 
 // covered reports whether an IPsec policy blocks or transforms a flow.
 func covered(f Flow) bool {
-	policies, _ := netlink.XfrmPolicyList(nl.GetIPFamily(f.Dst.Addr().AsSlice())) // a kernel may lack IPsec
+	policies, _ := nldump.IPsecPolicies(nl.GetIPFamily(f.Dst.Addr().AsSlice())) // a kernel may lack IPsec
 	has := func(n *net.IPNet, a netip.AddrPort) bool {
 		return n == nil || n.IP.IsUnspecified() || !a.Addr().IsValid() || n.Contains(a.Addr().AsSlice())
 	}

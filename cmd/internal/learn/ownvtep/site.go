@@ -19,6 +19,7 @@ import (
 	"github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/internal/text/printable"
 )
@@ -125,8 +126,8 @@ func (s *site) environment() []string {
 
 // vacant reports whatever else on the host would do the program's work, or take its port.
 func (s *site) vacant() error {
-	links, err := s.links.LinkList()
-	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
+	links, err := nldump.BestEffort(s.links.LinkList)
+	if err != nil {
 		return damaged(err)
 	}
 	for _, l := range links {

@@ -16,6 +16,7 @@ import (
 	"github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/controlplane/api"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 	"github.com/overlayd/overlayd/internal/kernel/route"
 	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 )
@@ -131,7 +132,7 @@ func surveyEnd(lab *testbed.Lab, h *testbed.Host, p Packet, macField string) (en
 	}
 	for i, ns := range places {
 		var links []netlink.Link
-		if err := ns.Do(func() (err error) { links, err = netlink.LinkList(); return err }); err != nil {
+		if err := ns.Do(func() (err error) { links, err = nldump.Links(); return err }); err != nil {
 			return end{}, fmt.Errorf("list the interfaces of %s: %w", ns.Name(), err)
 		}
 		for _, link := range links {

@@ -7,5 +7,5 @@
 // (Linux 6.6) or a classic tc filter. A program keeps its maps alive, so no bpffs is needed.
 //
 // Functions that take a Hook act on the network namespace of the calling thread. The package starts no goroutines and imports
-// nothing of this module.
+// only internal/kernel/nldump of this module.
 package bpf

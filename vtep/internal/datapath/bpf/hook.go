@@ -9,6 +9,8 @@ import (
 	"github.com/cilium/ebpf/link"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 )
 
 // Priorities of classic filters. tc assigns default priorities from 49152 down, and operators choose small ones.
@@ -72,7 +74,7 @@ func (h Hook) List() (all []Attached, err error) {
 			all = append(all, Attached{ID: p.ID, Name: nameOf(p.ID)})
 		}
 	}
-	filters, err := netlink.FilterList(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: h.Device}}, h.parent())
+	filters, err := nldump.Filters(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: h.Device}}, h.parent())
 	if err != nil {
 		return nil, fmt.Errorf("listing the tc filters of the device with index %d: %w", h.Device, err)
 	}
@@ -186,7 +188,7 @@ func (h Hook) AddQdisc() error {
 
 // HasQdisc reports whether the device has that qdisc.
 func (h Hook) HasQdisc() bool {
-	all, _ := netlink.QdiscList(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: h.Device}})
+	all, _ := nldump.Qdiscs(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: h.Device}})
 	return slices.ContainsFunc(all, func(q netlink.Qdisc) bool { return q.Type() == "clsact" })
 }
 

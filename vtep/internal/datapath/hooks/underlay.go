@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/internal/diagnosis/health"
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/bpf"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
@@ -103,7 +104,7 @@ func (s *Set) clearRelays() {
 	if len(relays) == 0 {
 		return
 	}
-	addresses, _ := netlink.AddrList(nil, netlink.FAMILY_ALL) // a change during the dump triggers another call
+	addresses, _ := nldump.Addresses(nil, netlink.FAMILY_ALL) // a change during the dump triggers another call
 	for _, a := range addresses {
 		if network, is := relays[a.LinkIndex]; is && netlink.AddrDel(nil, &a) == nil {
 			s.cfg.Log.Warn("removed an address from the transit veth of a network; "+
