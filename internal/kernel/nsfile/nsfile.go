@@ -1,7 +1,6 @@
 package nsfile
 
 import (
-	"encoding/binary"
 	"iter"
 	"os"
 	"path/filepath"
@@ -9,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/internal/kernel/procfile"
@@ -101,7 +99,7 @@ func Inode(path string) uint64 {
 }
 
 // NoID is the ID of a namespace that has none, or is gone.
-const NoID = -1
+const NoID = rtnl.NoNamespace
 
 // ID returns the ID that the calling thread's namespace has for another. `ip link` shows it as link-netnsid.
 func ID(path string) int { return IDs([]File{{Path: path}})[0] }
@@ -130,26 +128,10 @@ func id(c *rtnl.Conn, path string, assign bool) int {
 		return NoID
 	}
 	defer unix.Close(fd)
-	if id := queryID(c, fd); id != NoID || !assign {
+	if id, _ := c.NamespaceID(fd); id != NoID || !assign {
 		return id
 	}
 	_ = netlink.SetNetNsIdByFd(fd, NoID) // it may have one by now
-	return queryID(c, fd)
-}
-
-func queryID(c *rtnl.Conn, fd int) int {
-	req, header := nl.NewNetlinkRequest(unix.RTM_GETNSID, 0), nl.NewRtGenMsg()
-	req.AddData(header)
-	req.AddData(nl.NewRtAttr(unix.NETNSA_FD, nl.Uint32Attr(uint32(fd))))
-	answer, err := c.Get(req)
-	if err != nil || len(answer) < header.Len() {
-		return NoID
-	}
-	attrs, _ := nl.ParseRouteAttr(answer[header.Len():])
-	for _, a := range attrs {
-		if a.Attr.Type == unix.NETNSA_NSID {
-			return int(int32(binary.NativeEndian.Uint32(a.Value)))
-		}
-	}
-	return NoID
+	assigned, _ := c.NamespaceID(fd)
+	return assigned
 }

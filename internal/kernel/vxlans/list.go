@@ -3,22 +3,20 @@
 package vxlans
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
 	"slices"
 	"strings"
 
-	"github.com/mdlayher/netlink"
+	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/kernel/netdev"
+	"github.com/overlayd/overlayd/internal/kernel/nldump"
+	"github.com/overlayd/overlayd/internal/kernel/osthread"
+	"github.com/overlayd/overlayd/internal/kernel/rtnl"
 )
-
-// noNamespace stands for a namespace ID that is absent (NETNSA_NSID_NOT_ASSIGNED).
-const noNamespace = -1
-
-// skipStats is RTEXT_FILTER_SKIP_STATS.
-const skipStats = 1 << 3
 
 // List returns the VXLAN devices whose UDP socket is in the network namespace of the calling thread.
 //
@@ -36,23 +34,20 @@ func List() ([]Device, error) {
 }
 
 func list() ([]Device, error) {
-	c, err := netlink.Dial(unix.NETLINK_ROUTE, nil)
-	if err != nil {
-		return nil, err
-	}
+	c := new(rtnl.Conn)
 	defer c.Close()
 
-	here, err := links(c, noNamespace)
+	here, err := links(c, rtnl.NoNamespace)
 	if err != nil {
 		return nil, err
 	}
 	var devices []Device
 	for _, l := range here {
-		if !l.vxlan {
+		if l.VXLAN == nil {
 			return nil, nil // The kernel ignores the filter while its vxlan module is not loaded.
 		}
-		if l.socketNamespace == noNamespace {
-			devices = append(devices, l.device(false))
+		if l.LinkNamespace == rtnl.NoNamespace {
+			devices = append(devices, describe(l, rtnl.NoNamespace))
 		}
 	}
 
@@ -68,25 +63,27 @@ func list() ([]Device, error) {
 		return nil, err
 	}
 	for _, l := range away {
-		if l.socketNamespace == self {
-			devices = append(devices, l.device(true))
+		if l.LinkNamespace == self {
+			devices = append(devices, describe(l.Device, l.namespace))
 		}
 	}
 	return devices, nil
 }
 
+// link is a device with the ID of its namespace.
+type link struct {
+	netdev.Device
+	namespace int
+}
+
 // linksElsewhere returns the VXLAN devices in other namespaces whose socket is not in the device's own namespace.
-func linksElsewhere(c *netlink.Conn) ([]link, error) {
-	namespaces, err := dump(c, unix.RTM_GETNSID, make([]byte, unix.NLMSG_ALIGNTO))
-	if err != nil {
+func linksElsewhere(c *rtnl.Conn) ([]link, error) {
+	namespaces, err := c.NamespaceIDs()
+	if nldump.IgnoreInterrupted(err) != nil {
 		return nil, err
 	}
 	var away []link
-	for _, m := range namespaces {
-		id, err := namespaceID(m)
-		if err != nil {
-			return nil, err
-		}
+	for _, id := range namespaces {
 		there, err := links(c, id)
 		// The namespace is gone, or closed to the caller.
 		if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.EACCES) {
@@ -95,150 +92,47 @@ func linksElsewhere(c *netlink.Conn) ([]link, error) {
 		if err != nil {
 			return nil, err
 		}
-		away = append(away, slices.DeleteFunc(there, func(l link) bool { return !l.vxlan || l.socketNamespace == noNamespace })...)
+		for _, l := range there {
+			if l.VXLAN != nil && l.LinkNamespace != rtnl.NoNamespace {
+				away = append(away, link{l, id})
+			}
+		}
 	}
 	return away, nil
 }
 
-// dump runs a dump request. It repeats the request if a concurrent change has made the answer inconsistent, and takes
-// the last answer on a host that never stops changing.
-func dump(c *netlink.Conn, kind netlink.HeaderType, data []byte) (answer []netlink.Message, err error) {
-	for range 5 {
-		answer, err = c.Execute(netlink.Message{Header: netlink.Header{Type: kind, Flags: netlink.Request | netlink.Dump}, Data: data})
-		if !slices.ContainsFunc(answer, func(m netlink.Message) bool { return m.Header.Flags&netlink.DumpInterrupted != 0 }) {
-			break
-		}
-	}
-	return answer, err
-}
-
 // ownID returns the ID that the namespace of the calling thread has for itself.
-func ownID(c *netlink.Conn) (int32, error) {
-	f, err := os.Open("/proc/thread-self/ns/net")
+func ownID(c *rtnl.Conn) (int, error) {
+	f, err := os.Open(osthread.NetworkPath)
 	if err != nil {
 		return 0, err
 	}
 	defer f.Close()
-	e := netlink.NewAttributeEncoder()
-	e.Uint32(unix.NETNSA_FD, uint32(f.Fd()))
-	attrs, err := e.Encode()
-	if err != nil {
-		return 0, err
-	}
-	answer, err := c.Execute(netlink.Message{
-		Header: netlink.Header{Type: unix.RTM_GETNSID, Flags: netlink.Request},
-		Data:   append(make([]byte, unix.NLMSG_ALIGNTO), attrs...),
-	})
-	if err != nil || len(answer) == 0 {
-		return noNamespace, err
-	}
-	return namespaceID(answer[0])
+	return c.NamespaceID(int(f.Fd()))
 }
 
-// attributes returns a decoder for what follows the fixed header of m.
-func attributes(m netlink.Message, headerLen int) (*netlink.AttributeDecoder, error) {
-	if len(m.Data) < headerLen {
-		return nil, fmt.Errorf("a netlink message of type %d has only %d bytes", m.Header.Type, len(m.Data))
-	}
-	return netlink.NewAttributeDecoder(m.Data[headerLen:])
+// links asks for the VXLAN devices in a namespace. It takes the last answer on a host that never stops changing.
+func links(c *rtnl.Conn, namespace int) ([]netdev.Device, error) {
+	found, err := netdev.ListIn(c, namespace, "vxlan")
+	return found, nldump.IgnoreInterrupted(err)
 }
 
-// namespaceID decodes an RTM_NEWNSID message.
-func namespaceID(m netlink.Message) (int32, error) {
-	d, err := attributes(m, unix.NLMSG_ALIGNTO)
-	if err != nil {
-		return 0, err
+// describe converts a VXLAN device of the namespace with the given ID.
+func describe(l netdev.Device, namespace int) Device {
+	d := Device{
+		Name:      l.Name,
+		Index:     l.Index,
+		Elsewhere: namespace != rtnl.NoNamespace,
+		Namespace: max(0, namespace),
+		MTU:       l.MTU,
+		Up:        l.Up,
+		Port:      uint16(l.VXLAN.Port),
+		VNI:       uint32(l.VXLAN.VxlanId),
+		Own:       strings.HasPrefix(l.Name, OwnPrefix) || strings.HasPrefix(l.Alias, OwnPrefix),
 	}
-	for d.Next() {
-		if d.Type() == unix.NETNSA_NSID {
-			return d.Int32(), d.Err()
-		}
-	}
-	return noNamespace, d.Err()
-}
-
-// link is a decoded RTM_NEWLINK message.
-type link struct {
-	Device
-	vxlan bool
-	alias string
-	// socketNamespace is noNamespace if the socket is in the device's own namespace.
-	socketNamespace       int32
-	proxy, l2miss, l3miss bool
-}
-
-func (l link) device(elsewhere bool) Device {
-	d := l.Device
-	d.Elsewhere = elsewhere
-	d.Own = strings.HasPrefix(d.Name, OwnPrefix) || strings.HasPrefix(l.alias, OwnPrefix)
-	d.Owner = owner(d, l.proxy && l.l2miss && l.l3miss)
+	d.Family, d.Flags = socketOptions(l)
+	d.Owner = owner(d, l.VXLAN.Proxy && l.VXLAN.L2miss && l.VXLAN.L3miss)
 	return d
-}
-
-// links asks for the VXLAN devices in the namespace with the given ID, or in the caller's for noNamespace.
-func links(c *netlink.Conn, namespace int32) ([]link, error) {
-	e := netlink.NewAttributeEncoder()
-	e.Uint32(unix.IFLA_EXT_MASK, skipStats)
-	e.Nested(unix.IFLA_LINKINFO, func(e *netlink.AttributeEncoder) error {
-		e.String(unix.IFLA_INFO_KIND, "vxlan")
-		return nil
-	})
-	if namespace != noNamespace {
-		e.Int32(unix.IFLA_TARGET_NETNSID, namespace)
-	}
-	attrs, err := e.Encode()
-	if err != nil {
-		return nil, err
-	}
-	answer, err := dump(c, unix.RTM_GETLINK, append(make([]byte, unix.SizeofIfInfomsg), attrs...))
-	if err != nil {
-		return nil, err
-	}
-	found := make([]link, len(answer))
-	for i, m := range answer {
-		found[i].Namespace = max(0, int(namespace))
-		if err := found[i].decode(m); err != nil {
-			return nil, err
-		}
-	}
-	return found, nil
-}
-
-func (l *link) decode(m netlink.Message) error {
-	d, err := attributes(m, unix.SizeofIfInfomsg)
-	if err != nil {
-		return err
-	}
-	l.Index = int(binary.NativeEndian.Uint32(m.Data[4:]))
-	l.Up = binary.NativeEndian.Uint32(m.Data[8:])&unix.IFF_UP != 0
-	l.socketNamespace = noNamespace
-	for d.Next() {
-		switch d.Type() {
-		case unix.IFLA_IFNAME:
-			l.Name = d.String()
-		case unix.IFLA_MTU:
-			l.MTU = int(d.Uint32())
-		case unix.IFLA_IFALIAS:
-			l.alias = d.String()
-		case unix.IFLA_LINK_NETNSID:
-			l.socketNamespace = d.Int32()
-		case unix.IFLA_LINKINFO:
-			d.Nested(l.decodeInfo)
-		}
-	}
-	return d.Err()
-}
-
-func (l *link) decodeInfo(d *netlink.AttributeDecoder) error {
-	for d.Next() {
-		switch {
-		case d.Type() == unix.IFLA_INFO_KIND:
-			l.vxlan = d.String() == "vxlan"
-		case d.Type() == unix.IFLA_INFO_DATA && l.vxlan:
-			d.Nested(l.decodeOptions)
-		}
-	}
-	return nil
 }
 
 // receiveFlags names the options in the kernel's VXLAN_F_RCV_FLAGS. All of them are off by default.
@@ -252,35 +146,25 @@ var receiveFlags = map[uint16]string{
 	unix.IFLA_VXLAN_REMCSUM_NOPARTIAL: "remcsumnopartial",
 }
 
-func (l *link) decodeOptions(d *netlink.AttributeDecoder) error {
-	// An option is either an empty attribute or a byte.
-	on := func() bool { b := d.Bytes(); return len(b) == 0 || b[0] != 0 }
-	for d.Next() {
-		switch d.Type() {
-		case unix.IFLA_VXLAN_ID:
-			l.VNI = d.Uint32()
-		case unix.IFLA_VXLAN_PORT:
-			if b := d.Bytes(); len(b) == 2 {
-				l.Port = binary.BigEndian.Uint16(b)
-			}
+// socketOptions returns the family and the receive flags of a device's socket. Package netlink decodes only some of the flags.
+func socketOptions(l netdev.Device) (family Family, flags []string) {
+	info := rtnl.Parse(rtnl.Parse(l.Attributes)[unix.IFLA_LINKINFO])
+	options, _ := nl.ParseRouteAttr(info[unix.IFLA_INFO_DATA]) // netdev has parsed them once already
+	for _, o := range options {
+		switch o.Attr.Type {
 		case unix.IFLA_VXLAN_LOCAL, unix.IFLA_VXLAN_GROUP:
-			l.Family = IPv4
+			family = IPv4
 		case unix.IFLA_VXLAN_LOCAL6, unix.IFLA_VXLAN_GROUP6:
-			l.Family = IPv6
-		case unix.IFLA_VXLAN_PROXY:
-			l.proxy = on()
-		case unix.IFLA_VXLAN_L2MISS:
-			l.l2miss = on()
-		case unix.IFLA_VXLAN_L3MISS:
-			l.l3miss = on()
+			family = IPv6
 		default:
-			if name, ok := receiveFlags[d.Type()]; ok && on() {
-				l.Flags = append(l.Flags, name)
+			on := len(o.Value) == 0 || o.Value[0] != 0 // a flag is either an empty attribute or a byte
+			if name, ok := receiveFlags[o.Attr.Type]; ok && on {
+				flags = append(flags, name)
 			}
 		}
 	}
-	if slices.Contains(l.Flags, "external") {
-		l.Family = Both
+	if slices.Contains(flags, "external") {
+		family = Both
 	}
-	return nil
+	return family, flags
 }

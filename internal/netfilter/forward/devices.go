@@ -9,7 +9,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/internal/kernel/nldump"
+	"github.com/overlayd/overlayd/internal/kernel/netdev"
 	"github.com/overlayd/overlayd/internal/kernel/route"
 	"github.com/overlayd/overlayd/internal/text/lazyregexp"
 )
@@ -68,29 +68,25 @@ func uplinks(all []device) []string {
 }
 
 func readDevices() ([]device, error) {
-	links, err := nldump.Links()
-	addresses, aerr := nldump.Addresses(nil, netlink.FAMILY_ALL)
+	links, err := netdev.List()
+	aerr := netdev.ReadAddresses(links)
 	routes, rerr := route.Main()
 	if err := errors.Join(err, aerr, rerr); err != nil {
 		return nil, fmt.Errorf("list the devices that lead out of this host: %w", err)
 	}
-	subnets := map[int][]netip.Prefix{}
-	for _, a := range addresses {
-		if a.Scope == unix.RT_SCOPE_UNIVERSE {
-			subnets[a.LinkIndex] = append(subnets[a.LinkIndex], route.Destination(&netlink.Route{Dst: a.IPNet}).Masked())
-		}
-	}
 	uplink := uplinkIndexes(routes)
 	open := map[int]bool{} // the bridges with a port that does not lead to a container or a VM
 	for _, l := range links {
-		if kind := l.Type(); kind != "veth" && kind != "tuntap" {
-			open[l.Attrs().MasterIndex] = true
+		if l.Kind != "veth" && l.Kind != "tuntap" {
+			open[l.Master] = true
 		}
 	}
 	out := make([]device, len(links))
 	for i, l := range links {
-		a := l.Attrs()
-		out[i] = device{a.Name, subnets[a.Index], uplink[a.Index], l.Type() == "bridge" && !open[a.Index]}
+		out[i] = device{name: l.Name, uplink: uplink[l.Index], enclosed: l.Kind == "bridge" && !open[l.Index]}
+		for _, p := range l.Global {
+			out[i].subnets = append(out[i].subnets, p.Masked())
+		}
 	}
 	return out, nil
 }

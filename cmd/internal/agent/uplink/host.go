@@ -3,14 +3,11 @@ package uplink
 import (
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"slices"
 	"strings"
 
-	"github.com/vishvananda/netlink"
-
-	"github.com/overlayd/overlayd/internal/kernel/nldump"
+	"github.com/overlayd/overlayd/internal/kernel/netdev"
 	"github.com/overlayd/overlayd/internal/kernel/route"
 	"github.com/overlayd/overlayd/internal/kernel/rtnl"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
@@ -106,22 +103,12 @@ func (h *host) defaults() map[*device][]netip.Prefix {
 // inspect calls use with a snapshot of this host. port is the VXLAN port, which routing rules may match. After an error the
 // caller must discard what use has computed.
 func inspect(port uint16, use func(*host)) (failed error) {
-	links, err := nldump.Links()
+	links, err := netdev.List()
 	if err != nil {
 		return fmt.Errorf("list the interfaces: %w", err)
 	}
-	addresses, err := nldump.Addresses(nil, netlink.FAMILY_ALL)
-	if err != nil {
+	if err := netdev.ReadAddresses(links); err != nil {
 		return fmt.Errorf("list the addresses: %w", err)
-	}
-	assigned := map[int][]netip.Prefix{}
-	for _, a := range addresses {
-		ip, _ := netip.AddrFromSlice(a.IP)
-		bits, _ := a.Mask.Size()
-		ip = ip.Unmap()
-		if ip.Is4() || !ip.IsLinkLocalUnicast() {
-			assigned[a.LinkIndex] = append(assigned[a.LinkIndex], netip.PrefixFrom(ip, bits))
-		}
 	}
 	var conn rtnl.Conn
 	defer conn.Close()
@@ -143,25 +130,30 @@ func inspect(port uint16, use func(*host)) (failed error) {
 		},
 	}
 	for _, l := range links {
-		if a := l.Attrs(); !strings.HasPrefix(a.Name, ruleset.DevicePrefix) { // gateway interfaces lead into the overlay
-			d := &device{
-				link:   link{Name: a.Name, Kind: l.Type(), Tunnel: isTunnel(l), MAC: a.HardwareAddr.String(), Addresses: assigned[a.Index]},
-				index:  a.Index,
-				master: a.MasterIndex,
-			}
-			d.down = a.Flags&net.FlagRunning == 0
-			if a.Flags&net.FlagLoopback != 0 {
-				d.Kind = kindLoopback
-			}
-			h.devices = append(h.devices, d)
+		if !strings.HasPrefix(l.Name, ruleset.DevicePrefix) { // gateway interfaces lead into the overlay
+			h.devices = append(h.devices, &device{link: newLink(l), index: l.Index, master: l.Master, down: !l.Running})
 		}
 	}
 	use(h)
 	return failed
 }
 
+// newLink returns what is stored of an interface.
+func newLink(d netdev.Device) link {
+	l := link{Name: d.Name, Kind: d.Kind, Tunnel: isTunnel(d), MAC: d.MAC.String()}
+	if d.Loopback {
+		l.Kind = kindLoopback
+	}
+	for _, p := range d.Addresses {
+		if p.Addr().Is4() || !p.Addr().IsLinkLocalUnicast() {
+			l.Addresses = append(l.Addresses, p)
+		}
+	}
+	return l
+}
+
 // isTunnel reports whether an interface may be a VPN's.
-func isTunnel(l netlink.Link) bool {
-	return !slices.Contains([]string{"ether", "infiniband", "loopback"}, l.Attrs().EncapType) ||
-		slices.Contains([]string{"tuntap", "tun", "gretap", "ip6gretap", "vxlan", "geneve", "macsec"}, l.Type())
+func isTunnel(d netdev.Device) bool {
+	return !slices.Contains([]string{"ether", "infiniband", "loopback"}, d.LinkType) ||
+		slices.Contains([]string{"tuntap", "tun", "gretap", "ip6gretap", "vxlan", "geneve", "macsec"}, d.Kind)
 }

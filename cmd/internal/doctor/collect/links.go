@@ -7,13 +7,13 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
+	"github.com/overlayd/overlayd/internal/kernel/netdev"
 	"github.com/overlayd/overlayd/internal/kernel/nldump"
 	"github.com/overlayd/overlayd/internal/kernel/nsfile"
+	"github.com/overlayd/overlayd/internal/kernel/rtnl"
 	"github.com/overlayd/overlayd/internal/kernel/vxlans"
 	"github.com/overlayd/overlayd/internal/netfilter/nft"
 )
@@ -29,33 +29,23 @@ type device struct {
 
 // devices lists the links of the namespace with an ID, by index. The kernel gives IDs to the namespaces of their peers.
 func devices(id int) ([]device, error) {
-	const skipStats = 1 << 3 // RTEXT_FILTER_SKIP_STATS
-	messages, err := nldump.BestEffort(func() ([][]byte, error) {
-		req := nl.NewNetlinkRequest(unix.RTM_GETLINK, unix.NLM_F_DUMP)
-		req.AddData(nl.NewIfInfomsg(unix.AF_UNSPEC))
-		req.AddData(nl.NewRtAttr(unix.IFLA_EXT_MASK, nl.Uint32Attr(skipStats)))
-		if id != here {
-			req.AddData(nl.NewRtAttr(unix.IFLA_TARGET_NETNSID, nl.Uint32Attr(uint32(id))))
-		}
-		return req.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWLINK)
-	})
+	var c rtnl.Conn
+	defer c.Close()
+	links, err := netdev.ListIn(&c, id, "")
 	var out []device
-	for _, m := range messages {
-		if l, err := netlink.LinkDeserialize(nil, m); err == nil {
-			out = append(out, newDevice(l, m[unix.SizeofIfInfomsg:]))
-		}
+	for _, l := range links {
+		out = append(out, newDevice(l))
 	}
 	slices.SortFunc(out, func(a, b device) int { return a.Index - b.Index })
-	return out, err
+	return out, nldump.IgnoreInterrupted(err)
 }
 
-// newDevice takes from raw the attributes that package netlink does not decode.
-func newDevice(l netlink.Link, raw nft.Attrs) device {
+// newDevice adds the settings and the port state, which package netdev does not decode.
+func newDevice(l netdev.Device) device {
 	const inetConf, portForwarding = 1, 3 // IFLA_INET_CONF, BR_STATE_FORWARDING
-	a := l.Attrs()
-	d := device{linked: a.NetNsID, Link: facts.Link{
-		Index: a.Index, Name: a.Name, Kind: l.Type(), MAC: a.HardwareAddr.String(), MTU: a.MTU, Master: a.MasterIndex,
-		Up: a.RawFlags&unix.IFF_UP != 0, Carrier: a.RawFlags&unix.IFF_LOWER_UP != 0,
+	raw := nft.Attrs(l.Attributes)
+	d := device{linked: l.LinkNamespace, Link: facts.Link{
+		Index: l.Index, Name: l.Name, Kind: l.Kind, MAC: l.MAC.String(), MTU: l.MTU, Master: l.Master, Up: l.Up, Carrier: l.Carrier,
 	}}
 	// Forwarding is the first setting in both families.
 	forwards := func(conf []byte) bool { return len(conf) >= 4 && binary.NativeEndian.Uint32(conf) != 0 }
@@ -69,10 +59,10 @@ func newDevice(l netlink.Link, raw nft.Attrs) device {
 	if info := raw.Get(unix.IFLA_LINKINFO); info.Get(unix.IFLA_INFO_SLAVE_KIND).Text() == "bridge" {
 		d.Blocked = info.Get(unix.IFLA_INFO_SLAVE_DATA).Get(unix.IFLA_BRPORT_STATE).Number() != portForwarding
 	}
-	switch v := l.(type) {
-	case *netlink.Veth:
-		d.Peer.Index = a.ParentIndex
-	case *netlink.Vxlan:
+	if l.Kind == "veth" {
+		d.Peer.Index = l.LinkIndex
+	}
+	if v := l.VXLAN; v != nil {
 		local, group := address(v.SrcAddr), address(v.Group)
 		d.VXLAN = &facts.VXLAN{
 			VNI:      uint32(v.VxlanId),
@@ -82,7 +72,7 @@ func newDevice(l netlink.Link, raw nft.Attrs) device {
 			Lower:    v.VtepDevIndex,
 			Learning: v.Learning,
 			External: v.FlowBased,
-			Own:      strings.HasPrefix(a.Name, vxlans.OwnPrefix) || strings.HasPrefix(a.Alias, vxlans.OwnPrefix),
+			Own:      strings.HasPrefix(l.Name, vxlans.OwnPrefix) || strings.HasPrefix(l.Alias, vxlans.OwnPrefix),
 		}
 	}
 	return d

@@ -15,7 +15,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/merge"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/diagnosis/fix"
 	"github.com/overlayd/overlayd/internal/kernel/vxlans"
@@ -64,17 +64,17 @@ func (s *scene) cause() *overlaydv1.Step {
 
 // dead returns the step for a device that passes nothing, or nil.
 func (s *scene) dead(d *device) *overlaydv1.Step {
-	if d == nil || d.up && (d.carrier || d.kind == "loopback") {
+	if d == nil || d.Up && (d.Carrier || d.Kind == "loopback") {
 		return nil
 	}
-	if d.up && d.peer != nil && !d.peer.up {
+	if d.Up && d.peer != nil && !d.peer.Up {
 		d = d.peer
 	}
-	args := cause.Args{"device": d.name, "enter": d.place.command("")}
+	args := cause.Args{"device": d.Name, "enter": d.place.command("")}
 	if d.place != s.place {
 		args["owner"] = d.place.Name
 	}
-	if d.up {
+	if d.Up {
 		return s.drops(cause.StepNoCarrier, args)
 	}
 	return s.drops(cause.StepDeviceDown, args)
@@ -83,11 +83,11 @@ func (s *scene) dead(d *device) *overlaydv1.Step {
 // narrow returns the step for a device whose MTU the packet exceeds, or nil.
 func (s *scene) narrow(d *device) *overlaydv1.Step {
 	const slack = 4 // the kernel leaves room for a VLAN tag
-	if d == nil || s.packet.outer.valid() || s.packet.size <= d.mtu+slack {
+	if d == nil || s.packet.outer.valid() || s.packet.size <= d.MTU+slack {
 		return nil
 	}
 	return s.drops(cause.StepTooBig, cause.Args{
-		"size": s.packet.size, "device": d.name, "owner": d.place.Name, "mtu": d.mtu, "enter_device": d.place.command(""),
+		"size": s.packet.size, "device": d.Name, "owner": d.place.Name, "mtu": d.MTU, "enter_device": d.place.command(""),
 	})
 }
 
@@ -96,21 +96,21 @@ func (s *scene) inVeth() *overlaydv1.Step {
 		return nil
 	}
 	peer := s.seen.device.peer
-	if step := cmp.Or(s.dead(peer), s.narrow(peer)); step != nil || !peer.xdp || !s.fits("XDP") {
+	if step := cmp.Or(s.dead(peer), s.narrow(peer)); step != nil || !peer.XDP || !s.fits("XDP") {
 		return step
 	}
-	return s.drops(cause.StepXDP, cause.Args{"device": peer.name, "owner": peer.place.Name, "enter": peer.place.command("")})
+	return s.drops(cause.StepXDP, cause.Args{"device": peer.Name, "owner": peer.place.Name, "enter": peer.place.command("")})
 }
 
 // beyondVeth returns the step for a packet that the far end of the host's uplink refuses, or nil. If that is a veth, the kernel
 // reports the drop for the near end.
 func (s *scene) beyondVeth() *overlaydv1.Step {
-	leavesByVeth := s.seen.leaves() && s.place.isHost() && s.seen.device.kind == "veth"
+	leavesByVeth := s.seen.leaves() && s.place.isHost() && s.seen.device.Kind == "veth"
 	refused := s.drop != nil && strings.Contains(s.drop.Function, "dev_forward_skb")
 	if !leavesByVeth || !refused {
 		return nil
 	}
-	step := s.drops(cause.StepBeyondVeth, cause.Args{"device": s.seen.device.name, "mtu": s.seen.device.mtu})
+	step := s.drops(cause.StepBeyondVeth, cause.Args{"device": s.seen.device.Name, "mtu": s.seen.device.MTU})
 	step.Reason += s.evidence()
 	step.Place, step.KernelReason = "path to "+s.flow.Dst.Addr().String(), s.drop.Reason
 	return step
@@ -122,10 +122,10 @@ func (s *scene) inBridge() *overlaydv1.Step {
 		return nil
 	}
 	args := cause.Args{
-		"bridge": b.device.name, "device": nameOf(b.in), "out": nameOf(b.out), "mac": s.packet.dstMAC, "destination": s.packet.Dst.Addr(),
+		"bridge": b.device.Name, "device": nameOf(b.in), "out": nameOf(b.out), "mac": s.packet.dstMAC, "destination": s.packet.Dst.Addr(),
 	}
 	switch {
-	case !b.device.up:
+	case !b.device.Up:
 		return s.dead(b.device)
 	case s.because("NETFILTER_DROP") && !b.rules.Dropped && !b.rules.Unsure && s.stack == nil:
 		return s.drops(cause.StepBridgeRule, args)
@@ -156,14 +156,14 @@ func (s *scene) noBridgePort(args cause.Args) *overlaydv1.Step {
 	b := s.bridge
 	var down []string
 	for _, d := range s.place.sorted() {
-		if d.bridge == b.device && !(d.up && d.carrier) {
-			down = append(down, d.name)
-		} else if d.vxlan != nil && d.bridge == nil && len(d.addresses) == 0 {
-			args["detached"] = d.name
+		if d.bridge == b.device && !(d.Up && d.Carrier) {
+			down = append(down, d.Name)
+		} else if d.VXLAN != nil && d.bridge == nil && len(d.Addresses) == 0 {
+			args["detached"] = d.Name
 		}
 	}
 	args["down"] = merge.List(down)
-	inside := slices.ContainsFunc(b.device.addresses, func(p netip.Prefix) bool { return p.Contains(s.packet.Dst.Addr()) })
+	inside := slices.ContainsFunc(b.device.Addresses, func(p netip.Prefix) bool { return p.Contains(s.packet.Dst.Addr()) })
 	if !inside && s.flow.Protocol != protoNeighbor { // the frame may be for a gateway, so its IP destination says nothing
 		return s.drops(cause.StepBridgeUnknownMAC, args)
 	}
@@ -177,7 +177,7 @@ func tunnelArgs(d *device, args cause.Args) cause.Args {
 		args["device"], args["enter"], args[d.manager()] = "DEVICE", "", true
 		return args
 	}
-	args["device"], args["enter"], args[d.manager()] = d.name, d.place.command(""), true
+	args["device"], args["enter"], args[d.manager()] = d.Name, d.place.command(""), true
 	return args
 }
 
@@ -188,7 +188,7 @@ func (d *device) manager() string {
 		return "flannel"
 	case strings.HasSuffix(nameOf(d), ".calico"):
 		return "calico"
-	case d != nil && d.vxlan.Proxy && !d.place.isHost():
+	case d != nil && d.VXLAN.Proxy && !d.place.isHost():
 		return "swarm"
 	}
 	return "other"
@@ -202,9 +202,9 @@ func (s *scene) inTunnel() *overlaydv1.Step {
 	asks := s.role == question
 	args := tunnelArgs(t.device, cause.Args{"destination": s.packet.Dst.Addr(), "mac": s.packet.dstMAC, "vteps": merge.List(t.vteps)})
 	switch {
-	case asks && t.device.vxlan.Proxy && !t.proxied:
+	case asks && t.device.VXLAN.Proxy && !t.proxied:
 		return s.drops(cause.StepNoProxyEntry, args)
-	case len(t.remotes) > 0, t.device.vxlan.FlowBased:
+	case len(t.remotes) > 0, t.device.VXLAN.FlowBased:
 		return nil
 	case asks:
 		return s.drops(cause.StepNoTunnelNeighbor, args)
@@ -220,13 +220,13 @@ func (s *scene) onEntry() *overlaydv1.Step {
 	routable := func(p netip.Prefix) bool { return !p.Addr().IsLinkLocalUnicast() }
 	switch in := s.stack.in; {
 	case s.seen.addressed || !in.ethernet || !s.fits("OTHERHOST"):
-	case !slices.ContainsFunc(in.addresses, routable) && !s.stack.route.local:
-		return s.drops(cause.StepNoBridge, cause.Args{"device": in.name})
+	case !slices.ContainsFunc(in.Addresses, routable) && !s.stack.route.local:
+		return s.drops(cause.StepNoBridge, cause.Args{"device": in.Name})
 	case s.packet.outer.valid():
 	case s.flow.Protocol != protoNeighbor:
-		return s.drops(cause.StepWrongMAC, cause.Args{"wrong": s.packet.dstMAC, "device": in.name, "mac": in.mac})
+		return s.drops(cause.StepWrongMAC, cause.Args{"wrong": s.packet.dstMAC, "device": in.Name, "mac": in.mac})
 	case !s.stack.route.local:
-		return s.drops(cause.StepNobodyThere, cause.Args{"device": in.name})
+		return s.drops(cause.StepNobodyThere, cause.Args{"device": in.Name})
 	}
 	return nil
 }
@@ -238,7 +238,7 @@ func (s *scene) rule(r firewall.Result, bridge *device) *overlaydv1.Step {
 	if f := s.flow; s.packet.outer.valid() && f.Protocol == header.ProtoUDP && s.place.isHost() {
 		allow := fix.Rule{Protocol: "udp", Port: f.Dst.Port(), Dst: fix.Hosts([]netip.Addr{f.Dst.Addr()})}
 		if s.stack != nil && s.stack.in != nil {
-			allow.Src, allow.Dst, allow.Via = fix.Hosts([]netip.Addr{f.Src.Addr()}), nil, s.stack.in.name
+			allow.Src, allow.Dst, allow.Via = fix.Hosts([]netip.Addr{f.Src.Addr()}), nil, s.stack.in.Name
 		}
 		args["commands"] = fix.At(r.Rule).Allow(fix.Host(), allow).String()
 	}
@@ -284,10 +284,10 @@ func (s *scene) inRouting() *overlaydv1.Step {
 		widen := verdict.Sysctl("net.ipv4.ip_local_port_range", "10240 65535", s.place.command)
 		return s.drops(cause.StepNoSourcePort, cause.Args{"widen": widen})
 	case k.in != nil && (k.rpFilter && s.fits("IP_RPFILTER") || s.because("IP_RPFILTER")):
-		return s.drops(cause.StepRPFilter, verdict.ReversePath(src, k.in.name, nameOf(k.back), s.place.command))
+		return s.drops(cause.StepRPFilter, verdict.ReversePath(src, k.in.Name, nameOf(k.back), s.place.command))
 	case s.flow.Protocol == protoNeighbor:
-	case k.in != nil && k.in.kind != "loopback" && s.place.owner(src) != nil && s.fits("IP_LOCAL_SOURCE"):
-		return s.drops(cause.StepOwnSource, cause.Args{"device": s.place.owner(src).name})
+	case k.in != nil && k.in.Kind != "loopback" && s.place.owner(src) != nil && s.fits("IP_LOCAL_SOURCE"):
+		return s.drops(cause.StepOwnSource, cause.Args{"device": s.place.owner(src).Name})
 	case k.in != nil && !k.route.local && !k.forwards && s.fits("IP_INADDRERRORS"):
 		return s.forwardingOff()
 	case k.noRoute != nil && s.fits("IP_INNOROUTES", "IP_OUTNOROUTES", "IP_INADDRERRORS"):
@@ -306,11 +306,11 @@ func (s *scene) forwardingOff() *overlaydv1.Step {
 	key := "net.ipv4.ip_forward"
 	switch {
 	case k.forwardsGlobally:
-		key = "net/ipv4/conf/" + k.in.name + "/forwarding" // a device's name may have dots
+		key = "net/ipv4/conf/" + k.in.Name + "/forwarding" // a device's name may have dots
 	case k.after.Dst.Addr().Is6():
 		key = "net.ipv6.conf.all.forwarding"
 	}
-	args := cause.Args{"device": k.in.name, "key": key, "sysctl": verdict.Sysctl(key, 1, s.place.command)}
+	args := cause.Args{"device": k.in.Name, "key": key, "sysctl": verdict.Sysctl(key, 1, s.place.command)}
 	if !s.place.isHost() {
 		return s.drops(cause.StepNotARouter, args)
 	}
@@ -332,9 +332,9 @@ func (s *scene) unrouted() *overlaydv1.Step {
 	}
 	var down []string
 	for _, d := range s.place.sorted() {
-		hadRoutes := d.vxlan != nil || d.kind == "veth" || len(d.addresses) > 0
-		if !d.up && hadRoutes && errors.Is(k.noRoute, unix.ENETUNREACH) {
-			down = append(down, "the device "+d.name+" is down")
+		hadRoutes := d.VXLAN != nil || d.Kind == "veth" || len(d.Addresses) > 0
+		if !d.Up && hadRoutes && errors.Is(k.noRoute, unix.ENETUNREACH) {
+			down = append(down, "the device "+d.Name+" is down")
 		}
 	}
 	return s.drops(cause.StepNoRoute, cause.Args{"down": strings.Join(down, "; ")})
@@ -359,7 +359,7 @@ func (s *scene) atSocket() *overlaydv1.Step {
 		return nil
 	}
 	p := s.filtered()
-	p.In, p.Dst, p.DstPort = k.in.name, k.after.Dst.Addr(), k.after.Dst.Port()
+	p.In, p.Dst, p.DstPort = k.in.Name, k.after.Dst.Addr(), k.after.Dst.Port()
 	receiver := "the container"
 	if s.place.isHost() {
 		receiver = HostName
@@ -386,7 +386,7 @@ func (s *scene) atVTEP() *overlaydv1.Step {
 	switch {
 	case !s.fits("NO_SOCKET", "VXLAN_VNI_NOT_FOUND"):
 	case match != nil && !match.Up:
-		i := slices.IndexFunc(s.tunnels, func(d *device) bool { return d.name == match.Name && !d.up })
+		i := slices.IndexFunc(s.tunnels, func(d *device) bool { return d.Name == match.Name && !d.Up })
 		if i >= 0 {
 			return s.drops(cause.StepTunnelDown, tunnelArgs(s.tunnels[i], args))
 		}
@@ -408,7 +408,7 @@ func (s *scene) onExit() *overlaydv1.Step {
 	}
 	if step := s.dead(k.route.out); step != nil && !s.because("TC_INGRESS", "IP_INHDR") {
 		ownSubnet := k.way != nil && k.way.Address.IsValid() && k.way.Next != nil
-		if k.route.out.kind == "bridge" && k.route.out.up && ownSubnet {
+		if k.route.out.Kind == "bridge" && k.route.out.Up && ownSubnet {
 			step = verdict.Amend(step, cause.StepEmptyBridge, nil)
 		}
 		if k.way != nil {
@@ -420,7 +420,7 @@ func (s *scene) onExit() *overlaydv1.Step {
 		return step
 	}
 	if s.waits() {
-		way := cmp.Or(k.way, &RouteChoice{To: k.after.Dst.Addr(), Device: k.route.out.name, Gateway: k.route.gateway})
+		way := cmp.Or(k.way, &RouteChoice{To: k.after.Dst.Addr(), Device: k.route.out.Name, Gateway: k.route.gateway})
 		id, args := way.Unanswered()
 		if id == cause.StepDefaultOnLink && !s.place.isHost() { // that fix is for a host
 			id = cause.StepHopSilentOnLink

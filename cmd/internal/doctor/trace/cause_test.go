@@ -11,6 +11,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/kerneldrops"
 	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/internal/kernel/netdev"
 	"github.com/overlayd/overlayd/internal/kernel/vxlans"
 	"github.com/overlayd/overlayd/internal/netfilter/firewall"
 )
@@ -34,7 +35,7 @@ func bridging(s *scene) *bridgeScene {
 }
 
 func tunneling(s *scene) *tunnelScene {
-	s.stack, s.tunnel = nil, &tunnelScene{device: &device{place: s.place, name: "vx0", vxlan: &netlink.Vxlan{}}}
+	s.stack, s.tunnel = nil, &tunnelScene{device: &device{place: s.place, Device: netdev.Device{Name: "vx0", VXLAN: &netlink.Vxlan{}}}}
 	return s.tunnel
 }
 
@@ -85,17 +86,17 @@ func TestCause(t *testing.T) {
 		"no free port":  {func(s *scene) { s.failed = unix.EADDRINUSE }, "", "port", "no free source port"},
 		"IPsec":         {func(s *scene) { s.stack.ipsec = true }, "XFRM_POLICY", "ipsec", "policy blocks"},
 		"wrong MAC":     {func(s *scene) { s.seen.addressed = false }, "OTHERHOST", "neighbor", "for the MAC address"},
-		"no bridge":     {func(s *scene) { s.seen.addressed, s.stack.in.addresses = false, nil }, "", "bridge", "not a port"},
+		"no bridge":     {func(s *scene) { s.seen.addressed, s.stack.in.Addresses = false, nil }, "", "bridge", "not a port"},
 
 		"a silent next hop": {func(s *scene) { s.stack.unresolved = true }, "", "neighbor", "10.244.2.2"},
-		"a device is down":  {func(s *scene) { s.stack.route.out.up = false }, "", "interface", "ip link set eth0 up"},
-		"no carrier":        {func(s *scene) { s.stack.route.out.carrier = false }, "", "interface", "no carrier"},
-		"a small MTU":       {func(s *scene) { s.stack.route.out.mtu = 1400 }, "PKT_TOO_BIG", "size", "is 1400"},
+		"a device is down":  {func(s *scene) { s.stack.route.out.Up = false }, "", "interface", "ip link set eth0 up"},
+		"no carrier":        {func(s *scene) { s.stack.route.out.Carrier = false }, "", "interface", "no carrier"},
+		"a small MTU":       {func(s *scene) { s.stack.route.out.MTU = 1400 }, "PKT_TOO_BIG", "size", "is 1400"},
 		"a veth":            {func(s *scene) { crossingVeth(s) }, "", "", ""},
-		"a veth is down":    {func(s *scene) { crossingVeth(s).up = false }, "", "interface", "eth0 of container db is down"},
-		"XDP":               {func(s *scene) { crossingVeth(s).xdp = true }, "XDP", "xdp", "XDP program"},
+		"a veth is down":    {func(s *scene) { crossingVeth(s).Up = false }, "", "interface", "eth0 of container db is down"},
+		"XDP":               {func(s *scene) { crossingVeth(s).XDP = true }, "XDP", "xdp", "XDP program"},
 
-		"a bridge is down": {func(s *scene) { bridging(s).device.up = false }, "", "interface", "cni0 is down"},
+		"a bridge is down": {func(s *scene) { bridging(s).device.Up = false }, "", "interface", "cni0 is down"},
 		"ebtables":         {func(s *scene) { bridging(s) }, netfilter, "firewall", "bridged frames"},
 		"br_netfilter":     {func(s *scene) { bridging(s).rules = rule }, netfilter, "firewall", "br_netfilter"},
 		"STP":              {func(s *scene) { bridging(s) }, "BRIDGE_INGRESS_STP_STATE", "bridge", "not forwarding"},
@@ -107,7 +108,7 @@ func TestCause(t *testing.T) {
 		"a tunnel":     {func(s *scene) { tunneling(s).remotes = []netip.Addr{datagram.From} }, "", "", ""},
 		"no FDB entry": {func(s *scene) { tunneling(s) }, "NO_TX_TARGET", "fdb", "no FDB entry"},
 		"no flooding":  {func(s *scene) { tunneling(s); s.role = question }, "", "neighbor", "flood"},
-		"proxy ARP":    {func(s *scene) { tunneling(s).device.vxlan.Proxy, s.role = true, question }, "", "neighbor", "has no entry"},
+		"proxy ARP":    {func(s *scene) { tunneling(s).device.VXLAN.Proxy, s.role = true, question }, "", "neighbor", "has no entry"},
 		"a VTEP":       {func(s *scene) { decapsulating(s) }, "", "", ""},
 		"VTEP is down": {func(s *scene) { decapsulating(s).vxlans[0].Up = false }, "NO_SOCKET", "interface", "vx0 is down"},
 		"another port": {func(s *scene) { decapsulating(s).listens = false }, "NO_SOCKET", "vxlan_port", "UDP port 8472"},

@@ -8,7 +8,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/netfilter/firewall"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
@@ -32,13 +32,13 @@ func (t *Track) leave(f *Fate, l leg) {
 	f.Exit = exitOf(last)
 	f.Exit.NoTrack = t.noTrack(l)
 	id, place := cause.StepLeftHost, "path to "+sent.Dst.Addr().String()
-	staysHere := d.kind == "tuntap" || !d.place.isHost() || strings.HasPrefix(d.name, ruleset.DevicePrefix)
+	staysHere := d.Kind == "tuntap" || !d.place.isHost() || strings.HasPrefix(d.Name, ruleset.DevicePrefix)
 	if staysHere && !last.outer.valid() {
 		f.Exit, id, place = nil, cause.StepLeftSight, d.place.Name
 	}
 	awaited := expectsReply(t.flow) || last.role == question
 	args := cause.Args{
-		"source": sent.Src.Addr(), "destination": sent.Dst.Addr(), "device": d.name, "enter": d.place.command(""),
+		"source": sent.Src.Addr(), "destination": sent.Dst.Addr(), "device": d.Name, "enter": d.place.command(""),
 		"route": l.way(), "failed": awaited,
 	}
 	if last.role == question {
@@ -76,7 +76,7 @@ func (t *Track) noTrack(l leg) (rule *firewall.Rule) {
 	}
 	s := t.newScene(in.place, request, last.packet)
 	p := s.filtered()
-	p.In = in.name
+	p.In = in.Name
 	s.in(func() {
 		if rules, err := firewall.ReadLive(firewall.Filtering); err == nil { // they only add a reason
 			rule = rules.Through(p, firewall.Prerouting).NoTrack
@@ -113,7 +113,7 @@ func (l leg) way() (w *RouteChoice) {
 // diverted returns the step for a leg whose last device is the wrong one.
 func (t *Track) diverted(l leg) *overlaydv1.Step {
 	last := l.last()
-	return t.wrongRoute(last.device.place, last.role, cmp.Or(l.way(), &RouteChoice{To: last.Dst.Addr(), Device: last.device.name}))
+	return t.wrongRoute(last.device.place, last.role, cmp.Or(l.way(), &RouteChoice{To: last.Dst.Addr(), Device: last.device.Name}))
 }
 
 // divert ends the fate at a reply that leaves the watched places, though its client is here.
@@ -124,7 +124,7 @@ func (t *Track) divert(f *Fate, back leg) {
 	f.Exit = nil
 	if came == d && !d.place.isHost() { // it goes back the right way
 		s := t.newScene(d.place, reply, last.packet)
-		f.End = t.at(d.place.Name, s.step(api.OutcomeUnknown, cause.StepLeftSight, cause.Args{"device": d.name, "failed": true}))
+		f.End = t.at(d.place.Name, s.step(api.OutcomeUnknown, cause.StepLeftSight, cause.Args{"device": d.Name, "failed": true}))
 		return
 	}
 	f.Located, f.End = d.place.isHost(), t.at(d.place.Name, t.diverted(back))

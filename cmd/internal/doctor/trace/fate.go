@@ -10,7 +10,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/kerneldrops"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/netfilter/firewall"
@@ -163,7 +163,7 @@ func (t *Track) judgeDelivery(f *Fate, there leg) {
 		f.End = t.at(place.Name, verdict.Passes("deliver", "gets it", fmt.Sprintf("a socket on port %d took it", last.Dst.Port())))
 	case !expectsReply(t.flow):
 		reason := fmt.Sprintf("a program listens on port %d", last.Dst.Port())
-		f.End = t.at(place.Name, verdict.Passes("deliver", "has it on "+last.device.name, reason))
+		f.End = t.at(place.Name, verdict.Passes("deliver", "has it on "+last.device.Name, reason))
 		f.Unchecked = append(f.Unchecked, fmt.Sprintf("drops between that device and the socket (%v)", t.observer.blind))
 	default:
 		if start := t.surveyStart(place, back, last.reverse(), nil); last.role == request && start.cause() != nil {
@@ -178,7 +178,7 @@ func (t *Track) judgeDelivery(f *Fate, there leg) {
 
 // silent ends the fate at a destination that has the packet, and of which no answer was seen.
 func (t *Track) silent(f *Fate, s *scene) {
-	args := cause.Args{"device": s.seen.device.name, "query": s.flow.Protocol == header.ProtoUDP}
+	args := cause.Args{"device": s.seen.device.Name, "query": s.flow.Protocol == header.ProtoUDP}
 	if s.flow.Protocol == protoNeighbor {
 		f.Located, f.End = true, t.at(s.place.Name, s.drops(cause.StepIgnoresARP, args))
 		return
@@ -215,8 +215,8 @@ func (t *Track) judgeReturn(f *Fate, there, back leg) {
 		f.End = t.at("path to "+to.String(), verdict.Passes("answer", "the client gets the reply", "its next packet has come back"))
 	case wrong != nil && onHost:
 		f.Located, f.End = true, wrong
-	case tunneled && onHost && !last.outer.valid() && last.device.kind != "tuntap":
-		args := cause.Args{"uplink": last.device.name, "destination": last.Dst.Addr(), "route": back.way()}
+	case tunneled && onHost && !last.outer.valid() && last.device.Kind != "tuntap":
+		args := cause.Args{"uplink": last.device.Name, "destination": last.Dst.Addr(), "route": back.way()}
 		f.End = t.at(HostName, verdict.Drops(cause.StepReplyNotTunneled, tunnelArgs(cmp.Or(t.observer.tunnels(came.vni)...), args)))
 		f.Located, f.End.Reply = true, true
 	case tunneled && last.outer.valid() && last.dstMAC != addr.Broadcast && !t.sentTo(last, came.outer.Src.Addr()):
@@ -231,8 +231,8 @@ func (t *Track) judgeReturn(f *Fate, there, back leg) {
 		if !onHost || in == nil || way == nil {
 			return
 		}
-		if there.first(func(s *sighting) bool { return s.device.place.isHost() && s.device.name == way.Device }) == nil {
-			args["device"], args["owner"], args["route"] = way.Device, in.name, way
+		if there.first(func(s *sighting) bool { return s.device.place.isHost() && s.device.Name == way.Device }) == nil {
+			args["device"], args["owner"], args["route"] = way.Device, in.Name, way
 			f.End = t.at(HostName, verdict.Unknown(cause.StepOtherUplink, args))
 		}
 	}
@@ -279,7 +279,7 @@ func (t *Track) follow(f *Fate, l leg, depth int) {
 func (t *Track) blame(f *Fate, s *scene, depth int) {
 	if s.via != nil {
 		decision := fmt.Sprintf("encapsulates %v for the VTEP %v", s.role, s.flow.Dst.Addr())
-		reason := fmt.Sprintf("the FDB of %s has that VTEP for %v", s.via.name, s.packet.dstMAC)
+		reason := fmt.Sprintf("the FDB of %s has that VTEP for %v", s.via.Name, s.packet.dstMAC)
 		f.Path = append(f.Path, t.at(s.via.place.Name, verdict.Passes("tunnel", decision, reason)))
 	}
 	step := cmp.Or(t.misrouted(s), s.cause())
@@ -305,8 +305,8 @@ func (t *Track) blame(f *Fate, s *scene, depth int) {
 		step = verdict.Amend(step, cause.StepVTEPSilent, cause.Args{s.via.manager(): true})
 		step.Place = "path to " + s.flow.Dst.Addr().String()
 	}
-	if s.seen != nil && s.seen.device.kind != "loopback" {
-		step.Reason += "; it was last seen on " + s.seen.device.name
+	if s.seen != nil && s.seen.device.Kind != "loopback" {
+		step.Reason += "; it was last seen on " + s.seen.device.Name
 	}
 	step.Reason += s.evidence()
 	if s.drop != nil {
@@ -333,7 +333,7 @@ func (t *Track) resolve(f *Fate, s *scene, depth int) bool {
 	if len(back) > 0 {
 		there = back
 	}
-	holds := verdict.Passes("neighbor", fmt.Sprintf("holds %s, and asks on %s for the MAC address of %v", s.what, out.name, hop),
+	holds := verdict.Passes("neighbor", fmt.Sprintf("holds %s, and asks on %s for the MAC address of %v", s.what, out.Name, hop),
 		"it has no neighbour entry")
 	if s.stack.way != nil {
 		holds.Reason += "; " + s.stack.way.String()
@@ -371,7 +371,7 @@ func (t *Track) cutOff(s *scene) *overlaydv1.Step {
 	d := owners[0]
 	if step := s.dead(d); step != nil {
 		step.Place = d.place.Name
-		if d.up && d.peer != nil {
+		if d.Up && d.peer != nil {
 			step.Place = d.peer.place.Name
 		}
 		return step
@@ -379,5 +379,5 @@ func (t *Track) cutOff(s *scene) *overlaydv1.Step {
 	if s.bridge == nil || d.peer == nil || d.peer.place != s.place || d.peer.bridge != nil {
 		return nil
 	}
-	return s.drops(cause.StepNotAPort, cause.Args{"device": d.peer.name, "container": d.place.Name, "bridge": s.bridge.device.name})
+	return s.drops(cause.StepNotAPort, cause.Args{"device": d.peer.Name, "container": d.place.Name, "bridge": s.bridge.device.Name})
 }

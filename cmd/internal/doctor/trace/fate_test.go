@@ -10,7 +10,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
@@ -125,7 +125,7 @@ var fates = map[string]struct {
 	"a silent name server": {toDNS, delivered, "unknown listen container db", "took the query"},
 	"it vanishes":          {web, func(w *site) { w.pass(packet{Flow: web}, w.web, w.web.peer) }, "unknown send this host", "no drop"},
 	"it leaves":            {web, (*site).out, "unknown path path to 10.244.2.2", "left this host intact"},
-	"it enters a VPN":      {web, func(w *site) { w.uplink.kind = "tuntap"; w.out() }, "unknown path this host", "cannot see"},
+	"it enters a VPN":      {web, func(w *site) { w.uplink.Kind = "tuntap"; w.out() }, "unknown path this host", "cannot see"},
 	"an overrun":           {toDB, func(w *site) { delivered(w); w.observer.overrun = true }, "unknown listen container db", "busy"},
 
 	"a reject rule": {web, refusedBy("10.244.2.2", unreachable4, 3), "drops firewall that host", "reject rule"},

@@ -7,7 +7,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 // This file compares the host's addresses and routes with what its containers need.
@@ -32,7 +32,7 @@ func (t *Track) checkGateways(f *Fate) {
 			r, err = lookUp(Flow{Dst: netip.AddrPortFrom(ends[1], 0)}, nil, 0)
 			return err
 		})
-		if err != nil || r.index != d.index || !t.observer.lacksGateway(d, r.gateway) {
+		if err != nil || r.index != d.Index || !t.observer.lacksGateway(d, r.gateway) {
 			continue
 		}
 		what := "it"
@@ -40,7 +40,7 @@ func (t *Track) checkGateways(f *Fate) {
 			what = "the reply"
 		}
 		s := verdict.Drops(cause.StepNoGateway, cause.Args{
-			"what": what, "bridge": d.peer.bridge.name, "gateway": r.gateway, "container": d.place.Name,
+			"what": what, "bridge": d.peer.bridge.Name, "gateway": r.gateway, "container": d.place.Name,
 		})
 		s.Reply, s.KernelReason = f.Arrived, f.End.KernelReason
 		f.Located, f.Exit, f.End = true, nil, t.at(d.peer.place.Name, s)
@@ -57,7 +57,7 @@ func (o *Observer) lacksGateway(d *device, gateway netip.Addr) bool {
 		return false
 	}
 	bridge := d.peer.bridge
-	if slices.ContainsFunc(bridge.addresses, func(p netip.Prefix) bool { return p.Contains(gateway) }) { // the container's route is wrong
+	if slices.ContainsFunc(bridge.Addresses, func(p netip.Prefix) bool { return p.Contains(gateway) }) { // the container's route is wrong
 		return false
 	}
 	return !slices.ContainsFunc(bridge.place.sorted(), func(port *device) bool { return port.bridge == bridge && port.peer == nil })
@@ -103,6 +103,6 @@ func (t *Track) wrongRoute(p *Place, r role, w *RouteChoice) *overlaydv1.Step {
 	if !byDefault || d == nil || d.peer.bridge == nil {
 		return s
 	}
-	i := slices.IndexFunc(d.addresses, func(own netip.Prefix) bool { return own.Contains(w.To) })
-	return verdict.Amend(s, cause.StepNoBridgeRoute, cause.Args{"subnet": d.addresses[i].Masked(), "bridge": d.peer.bridge.name})
+	i := slices.IndexFunc(d.Addresses, func(own netip.Prefix) bool { return own.Contains(w.To) })
+	return verdict.Amend(s, cause.StepNoBridgeRoute, cause.Args{"subnet": d.Addresses[i].Masked(), "bridge": d.peer.bridge.Name})
 }

@@ -5,7 +5,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
@@ -91,8 +91,8 @@ func (t *Track) handover(there leg) *Handover {
 			continue
 		}
 		changed := entered[p] || s.Dst != t.flow.Dst
-		if changed && !p.isHost() && s.device.kind != "loopback" {
-			return &Handover{Place: p.Name, Device: s.device.name, Flow: s.Flow}
+		if changed && !p.isHost() && s.device.Kind != "loopback" {
+			return &Handover{Place: p.Name, Device: s.device.Name, Flow: s.Flow}
 		}
 	}
 	return nil

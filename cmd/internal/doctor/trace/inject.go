@@ -35,7 +35,7 @@ func (o *Observer) entry(f Flow, d *Datagram) (outer Flow, uplink *device, err e
 	if uplink == nil && d != nil { // it is behind NAT
 		outer.Dst = netip.AddrPortFrom(back.source, outer.Dst.Port())
 	}
-	if d == nil || uplink == nil || uplink.kind == "loopback" || uplink.kind == "dummy" {
+	if d == nil || uplink == nil || uplink.Kind == "loopback" || uplink.Kind == "dummy" {
 		uplink = host.devices[back.index]
 	}
 	if uplink == nil || !outer.valid() {
@@ -86,7 +86,7 @@ func (o *Observer) Inject(ctx context.Context, f Flow, d *Datagram) (Fate, error
 	outer.Src, t.injected = somePort(outer.Src), true
 	var filtered bool
 	if err := o.places[0].ns.Do(func() error {
-		qdiscs, _ := nldump.Qdiscs(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: uplink.index}}) // the device may be gone
+		qdiscs, _ := nldump.Qdiscs(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: uplink.Index}}) // the device may be gone
 		filtered = slices.ContainsFunc(qdiscs, func(q netlink.Qdisc) bool { return q.Type() == "ingress" || q.Type() == "clsact" })
 		return sendRaw(outer.Dst.Addr(), ipPacket(outer, d.payload(f), 0))
 	}); err != nil {
@@ -96,9 +96,9 @@ func (o *Observer) Inject(ctx context.Context, f Flow, d *Datagram) (Fate, error
 	if last := t.requests().last(); last == nil || last.outer.valid() && !last.out && fate.End.Check == "firewall" {
 		return Fate{}, errors.New("the firewall drops it on the loopback device")
 	}
-	fate.Path[0].Reason = "explain has injected it, in place of one on " + uplink.name
-	if uplink.xdp || filtered {
-		fate.Unchecked = append(fate.Unchecked, "the tc filters and XDP program of "+uplink.name)
+	fate.Path[0].Reason = "explain has injected it, in place of one on " + uplink.Name
+	if uplink.XDP || filtered {
+		fate.Unchecked = append(fate.Unchecked, "the tc filters and XDP program of "+uplink.Name)
 	}
 	return fate, nil
 }

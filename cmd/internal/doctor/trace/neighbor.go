@@ -8,7 +8,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 // checkNeighbors moves a loss on a bridge to the sender, if that has the wrong MAC address for its next hop.
@@ -49,8 +49,8 @@ func (o *Observer) staleNeighbor(sent *sighting, entry *netlink.Neigh) *overlayd
 	}
 	s := verdict.Drops(cause.StepStaleOnBridge, cause.Args{
 		"what": sent.role, "wrong": sent.dstMAC, "hop": hop, "mac": owners[0].mac, "static": entry.State&netlink.NUD_PERMANENT != 0,
-		"device": sent.device.name, "enter": sent.device.place.command(""),
-		"bridge": bridge.name, "own": owners[0] == bridge, "enter_bridge": bridge.place.command(""),
+		"device": sent.device.Name, "enter": sent.device.place.command(""),
+		"bridge": bridge.Name, "own": owners[0] == bridge, "enter_bridge": bridge.place.command(""),
 	})
 	s.Reply = sent.role == reply
 	return s
@@ -59,7 +59,7 @@ func (o *Observer) staleNeighbor(sent *sighting, entry *netlink.Neigh) *overlayd
 // segment returns the bridge that gets the frames of a device, or nil.
 func (d *device) segment() *device {
 	switch {
-	case d.kind == "bridge":
+	case d.Kind == "bridge":
 		return d
 	case d.peer != nil:
 		return d.peer.bridge

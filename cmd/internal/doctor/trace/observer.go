@@ -122,7 +122,7 @@ func (o *Observer) place(path string) (*Place, error) {
 func (o *Observer) tunnels(vni uint32) (all []*device) {
 	for _, p := range o.places {
 		for _, d := range p.sorted() {
-			if d.vxlan != nil && uint32(d.vxlan.VxlanId) == vni {
+			if d.VXLAN != nil && uint32(d.VXLAN.VxlanId) == vni {
 				all = append(all, d)
 			}
 		}

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
@@ -23,7 +23,7 @@ func (t *Track) path(l leg) (steps []*overlaydv1.Step) {
 		previous *sighting // the sighting of the last step
 	)
 	for i, s := range l {
-		name := s.device.name
+		name := s.device.Name
 		sentInTunnel := previous != nil && previous.outer.valid() && previous.out
 		switch {
 		case i == 0 && !s.out && s.outer.valid():
@@ -36,7 +36,7 @@ func (t *Track) path(l leg) (steps []*overlaydv1.Step) {
 				entry = s
 			}
 			continue
-		case s.device.kind == "bridge" && i+1 < len(l):
+		case s.device.Kind == "bridge" && i+1 < len(l):
 			continue
 		case sentInTunnel && previous.outer.Dst == s.outer.Dst: // the lower device of a bond or VLAN
 			continue
@@ -45,7 +45,7 @@ func (t *Track) path(l leg) (steps []*overlaydv1.Step) {
 		case entry == nil || entry.device.place != s.device.place:
 			add(s, "route", "sends %s from %v by %s", what, s.Src.Addr(), name)
 		default:
-			add(s, "forward", "forwards %s from %s to %s", what, entry.device.name, name)
+			add(s, "forward", "forwards %s from %s to %s", what, entry.device.Name, name)
 		}
 		verdict.Last(steps).Reason = t.translationSince(previous, s)
 		previous = s

@@ -15,7 +15,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/internal/kernel/netdev"
 	"github.com/overlayd/overlayd/internal/kernel/nldump"
+	"github.com/overlayd/overlayd/internal/kernel/osthread"
 	"github.com/overlayd/overlayd/internal/text/printable"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/link/netname"
@@ -42,20 +44,13 @@ const HostName = "this host"
 
 // device is a network device at the start of the observation.
 type device struct {
-	place       *Place
-	index       int
-	name, kind  string
-	up, carrier bool
-	ethernet    bool
-	xdp         bool
-	mtu         int
-	mac         addr.MAC
-	addresses   []netip.Prefix
-	bridge      *device        // the bridge of which it is a port; may be nil
-	peer        *device        // the other end of a veth, if that is watched
-	vxlan       *netlink.Vxlan // nil for other kinds
+	netdev.Device // the loopback device has the Kind "loopback"
 
-	peerIndex, peerNamespace int
+	place    *Place
+	ethernet bool
+	mac      addr.MAC // MAC in the form that frames have
+	bridge   *device  // the bridge of which it is a port; may be nil
+	peer     *device  // the other end of a veth, if that is watched
 }
 
 func (p *Place) isHost() bool { return p.Path == "" }
@@ -92,48 +87,28 @@ func (p *Place) open() (err error) {
 
 func (p *Place) list() error {
 	var st unix.Stat_t
-	if err := unix.Stat("/proc/thread-self/ns/net", &st); err != nil {
+	if err := unix.Stat(osthread.NetworkPath, &st); err != nil {
 		return err
 	}
-	links, err := nldump.BestEffort(netlink.LinkList)
-	if err != nil {
+	links, err := netdev.List()
+	if nldump.IgnoreInterrupted(err) != nil {
 		return fmt.Errorf("list the devices of %s: %w", p.Name, err)
+	}
+	if err := netdev.ReadAddresses(links); nldump.IgnoreInterrupted(err) != nil {
+		return fmt.Errorf("list the addresses of %s: %w", p.Name, err)
 	}
 	p.inode, p.devices = st.Ino, map[int]*device{}
 	for _, l := range links {
-		a := l.Attrs()
-		d := &device{
-			place:         p,
-			index:         a.Index,
-			name:          a.Name,
-			kind:          l.Type(),
-			up:            a.RawFlags&unix.IFF_UP != 0,
-			carrier:       a.RawFlags&unix.IFF_LOWER_UP != 0,
-			ethernet:      a.EncapType == "ether",
-			xdp:           a.Xdp != nil && a.Xdp.Attached,
-			mtu:           a.MTU,
-			peerIndex:     a.ParentIndex,
-			peerNamespace: a.NetNsID,
+		d := &device{Device: l, place: p, ethernet: l.LinkType == "ether"}
+		copy(d.mac[:], l.MAC)
+		if l.Loopback {
+			d.Kind = "loopback"
 		}
-		copy(d.mac[:], a.HardwareAddr)
-		if a.RawFlags&unix.IFF_LOOPBACK != 0 {
-			d.kind = "loopback"
-		}
-		d.vxlan, _ = l.(*netlink.Vxlan)
-		p.devices[a.Index] = d
+		p.devices[l.Index] = d
 	}
-	for _, l := range links {
-		if master := p.devices[l.Attrs().MasterIndex]; master != nil && master.kind == "bridge" {
-			p.devices[l.Attrs().Index].bridge = master
-		}
-	}
-	addresses, err := nldump.BestEffort(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
-	if err != nil {
-		return fmt.Errorf("list the addresses of %s: %w", p.Name, err)
-	}
-	for _, a := range addresses {
-		if bits, _ := a.Mask.Size(); p.devices[a.LinkIndex] != nil {
-			p.devices[a.LinkIndex].addresses = append(p.devices[a.LinkIndex].addresses, netip.PrefixFrom(address(a.IP), bits))
+	for _, d := range p.devices {
+		if master := p.devices[d.Master]; master != nil && master.Kind == "bridge" {
+			d.bridge = master
 		}
 	}
 	return nil
@@ -146,14 +121,14 @@ func address(ip net.IP) netip.Addr {
 
 // sorted returns the devices by index.
 func (p *Place) sorted() []*device {
-	return slices.SortedFunc(maps.Values(p.devices), func(a, b *device) int { return a.index - b.index })
+	return slices.SortedFunc(maps.Values(p.devices), func(a, b *device) int { return a.Index - b.Index })
 }
 
 // owner returns the device that has an address, or nil.
 func (p *Place) owner(a netip.Addr) *device {
 	covers := func(own netip.Prefix) bool { return own.Addr() == a || own.Addr().IsLoopback() && own.Contains(a) }
 	for _, d := range p.sorted() {
-		if slices.ContainsFunc(d.addresses, covers) {
+		if slices.ContainsFunc(d.Addresses, covers) {
 			return d
 		}
 	}
@@ -165,8 +140,8 @@ func pairVeths(places []*Place) {
 	ends := map[[2]int][]*device{}
 	for _, p := range places {
 		for _, d := range p.devices {
-			if d.kind == "veth" {
-				ends[[2]int{d.index, d.peerIndex}] = append(ends[[2]int{d.index, d.peerIndex}], d)
+			if d.Kind == "veth" {
+				ends[[2]int{d.Index, d.LinkIndex}] = append(ends[[2]int{d.Index, d.LinkIndex}], d)
 			}
 		}
 	}
@@ -183,17 +158,17 @@ func pairVeths(places []*Place) {
 
 // leadsTo reports whether the other end of a veth is in a place.
 func (d *device) leadsTo(p *Place) bool {
-	if d.peerNamespace < 0 { // both ends are in one namespace
+	if d.LinkNamespace < 0 { // both ends are in one namespace
 		return p == d.place
 	}
-	return d.place.idOf(p) == d.peerNamespace
+	return d.place.idOf(p) == d.LinkNamespace
 }
 
 // idOf returns the number by which p knows another namespace, or -1.
 func (p *Place) idOf(other *Place) int {
 	var f *os.File
 	id := -1
-	if other.ns.Do(func() (err error) { f, err = os.Open("/proc/thread-self/ns/net"); return err }) != nil {
+	if other.ns.Do(func() (err error) { f, err = os.Open(osthread.NetworkPath); return err }) != nil {
 		return -1
 	}
 	defer f.Close()

@@ -16,6 +16,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/kernel/netdev"
 	"github.com/overlayd/overlayd/internal/kernel/nldump"
 	routes "github.com/overlayd/overlayd/internal/kernel/route"
 	"github.com/overlayd/overlayd/internal/kernel/sysctl"
@@ -46,7 +47,7 @@ func RouteOf(src, dst netip.Addr, in string) (*RouteChoice, error) {
 		if err != nil {
 			return nil, err
 		}
-		from = &device{index: l.Attrs().Index}
+		from = &device{Device: netdev.Device{Index: l.Attrs().Index}}
 	}
 	f := Flow{Src: netip.AddrPortFrom(src, 0), Dst: netip.AddrPortFrom(dst, 0)}
 	r, err := lookUp(f, from, 0)
@@ -69,7 +70,7 @@ func RouteOf(src, dst netip.Addr, in string) (*RouteChoice, error) {
 			w.Address = cmp.Or(w.Address, p)
 		}
 	}
-	n := neighbor(&device{index: r.index}, cmp.Or(r.gateway, dst))
+	n := neighbor(&device{Device: netdev.Device{Index: r.index}}, cmp.Or(r.gateway, dst))
 	w.Unresolved = n != nil && n.State&(netlink.NUD_INCOMPLETE|netlink.NUD_FAILED) != 0
 	main, _ := routes.Main()
 	if !w.ByRule() {
@@ -111,7 +112,7 @@ func routeBy(f Flow, in, out *device) *RouteChoice {
 	if err != nil { // NAT may have changed the source
 		w, err = RouteOf(netip.Addr{}, f.Dst.Addr(), "")
 	}
-	if err != nil || w.Device != out.name && w.Device != nameOf(out.bridge) {
+	if err != nil || w.Device != out.Name && w.Device != nameOf(out.bridge) {
 		return nil
 	}
 	return w

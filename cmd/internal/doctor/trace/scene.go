@@ -108,7 +108,7 @@ func askRoute(f Flow, in *device, mark, flags uint32) (route, error) {
 		q.Src = src
 	}
 	if in != nil {
-		q.In = in.index
+		q.In = in.Index
 	}
 	if f.Protocol == header.ProtoTCP || f.Protocol == header.ProtoUDP {
 		q.Protocol, q.SrcPort, q.DstPort = f.Protocol, f.Src.Port(), f.Dst.Port()
@@ -143,7 +143,7 @@ func nameOf(d *device) string {
 	if d == nil {
 		return ""
 	}
-	return d.name
+	return d.Name
 }
 
 // filtered returns the packet as a firewall sees it, without its devices.
@@ -162,7 +162,7 @@ func (s *scene) filtered() firewall.Packet {
 
 // neighbor returns the entry for an address, or nil.
 func neighbor(d *device, a netip.Addr) *netlink.Neigh {
-	all, _ := nldump.Neighbors(d.index, nl.GetIPFamily(a.AsSlice())) // the device may be gone
+	all, _ := nldump.Neighbors(d.Index, nl.GetIPFamily(a.AsSlice())) // the device may be gone
 	if i := slices.IndexFunc(all, func(n netlink.Neigh) bool { return address(n.IP) == a }); i >= 0 {
 		return &all[i]
 	}
@@ -178,13 +178,13 @@ func (s *scene) readBridge(bridge, in *device) {
 	b := &bridgeScene{device: bridge, in: in}
 	s.bridge = b
 	for _, n := range fdb(s.packet.dstMAC) {
-		if n.MasterIndex == bridge.index && n.LinkIndex != bridge.index {
+		if n.MasterIndex == bridge.Index && n.LinkIndex != bridge.Index {
 			b.out = s.place.devices[n.LinkIndex]
 		}
 	}
 	flags := func(d *device) (f netlink.Protinfo) {
 		if d != nil {
-			port := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: d.index}}
+			port := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: d.Index}}
 			f, _ = nldump.Retry(func() (netlink.Protinfo, error) { return netlink.LinkGetProtinfo(port) }) // the port may be gone
 		}
 		return f
@@ -196,7 +196,7 @@ func (s *scene) readBridge(bridge, in *device) {
 	}
 	if rules, err := firewall.Read(firewall.Filtering); err == nil && s.flow.Protocol != protoNeighbor && sysctl.Int(calls) != 0 {
 		p := s.filtered()
-		p.In, p.Out = bridge.name, bridge.name
+		p.In, p.Out = bridge.Name, bridge.Name
 		b.rules = rules.Through(p, firewall.Prerouting, firewall.Forward, firewall.Postrouting)
 	}
 }
@@ -206,7 +206,7 @@ func (s *scene) readTunnel(d *device) {
 	s.tunnel = t
 	for _, mac := range []addr.MAC{s.packet.dstMAC, {}} { // the zero address is the default entry
 		for _, n := range fdb(mac) {
-			if n.LinkIndex == d.index && n.IP != nil {
+			if n.LinkIndex == d.Index && n.IP != nil {
 				t.remotes = append(t.remotes, address(n.IP))
 			}
 		}
@@ -214,7 +214,7 @@ func (s *scene) readTunnel(d *device) {
 			break
 		}
 	}
-	entries, _ := nldump.Neighbors(d.index, unix.AF_BRIDGE) // they only add details
+	entries, _ := nldump.Neighbors(d.Index, unix.AF_BRIDGE) // they only add details
 	for _, n := range entries {
 		if n.IP != nil && !slices.Contains(t.vteps, n.IP.String()) {
 			t.vteps = append(t.vteps, n.IP.String())

@@ -9,8 +9,9 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/kerneldrops"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/internal/kernel/netdev"
 )
 
 // closed is a namespace whose tables cannot be read, so that only sightings and drops count.
@@ -35,11 +36,11 @@ func newSite(f Flow) *site {
 		return p
 	}
 	add := func(p *Place, name, kind, address string) *device {
-		d := &device{place: p, index: len(p.devices) + 1, name: name, kind: kind, up: true, carrier: true, ethernet: true, mtu: 1500}
+		d := &device{place: p, ethernet: true, Device: netdev.Device{Index: len(p.devices) + 1, Name: name, Kind: kind, Up: true, Carrier: true, MTU: 1500}}
 		if address != "" {
-			d.addresses = []netip.Prefix{netip.MustParsePrefix(address)}
+			d.Addresses = []netip.Prefix{netip.MustParsePrefix(address)}
 		}
-		p.devices[d.index] = d
+		p.devices[d.Index] = d
 		return d
 	}
 	w := &site{host: place(HostName, "")}

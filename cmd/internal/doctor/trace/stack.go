@@ -33,7 +33,7 @@ func (s *scene) readStack(in *device, client netip.AddrPort) {
 	}
 	k.forwards = sysctl.Int("net/ipv6/conf/all/forwarding") != 0
 	if dst.Is4() && in != nil {
-		k.forwards = sysctl.Int("net/ipv4/conf/"+in.name+"/forwarding") != 0
+		k.forwards = sysctl.Int("net/ipv4/conf/"+in.Name+"/forwarding") != 0
 		k.forwardsGlobally = sysctl.Int("net/ipv4/ip_forward") != 0
 	}
 	s.readRoute(s.flow)
@@ -58,10 +58,10 @@ func (s *scene) readReversePath() {
 	const off, strict = 0, 1
 	k := s.stack
 	back, err := lookUp(Flow{Dst: s.flow.Src}, nil, 0)
-	mode := max(sysctl.Int("net/ipv4/conf/all/rp_filter"), sysctl.Int("net/ipv4/conf/"+k.in.name+"/rp_filter"))
+	mode := max(sysctl.Int("net/ipv4/conf/all/rp_filter"), sysctl.Int("net/ipv4/conf/"+k.in.Name+"/rp_filter"))
 	k.back = s.place.devices[back.index]
 	noRouteBack := err != nil
-	asymmetric := k.back != k.in && k.in.kind != "loopback"
+	asymmetric := k.back != k.in && k.in.Kind != "loopback"
 	k.rpFilter = mode > off && noRouteBack || mode == strict && asymmetric
 }
 
@@ -75,7 +75,7 @@ func (s *scene) readRoute(f Flow) {
 	k.route, k.noRoute = lookUp(f, k.in, mark)
 	// With an input device, the kernel also checks the source and whether the device forwards. Those faults have their own
 	// messages, so the lookup is repeated with only the destination.
-	refusedOnInput := k.in != nil && (k.rpFilter || !k.forwards || k.in.kind == "loopback")
+	refusedOnInput := k.in != nil && (k.rpFilter || !k.forwards || k.in.Kind == "loopback")
 	if k.noRoute != nil && (refusedOnInput || s.role == reply) {
 		k.route, k.noRoute = lookUp(Flow{Protocol: f.Protocol, Dst: f.Dst}, nil, mark)
 	}

@@ -78,16 +78,16 @@ func (t *Track) survey(l leg) *scene {
 	case !last.out:
 		t.surveyReceived(s)
 	// In the other cases, the packet was last seen as a device sent it.
-	case d.vxlan != nil:
+	case d.VXLAN != nil:
 		return t.surveyTunnel(s.in(func() { s.readTunnel(d) }))
 	case last.outer.valid():
 		s.drop = t.outerDrop(d.place, last.outer)
-	case d.kind == "bridge":
+	case d.Kind == "bridge":
 		s.in(func() { s.readBridge(d, l.entryPort(cmp.Or(d.bridge, d))) })
 	case d.peer != nil:
 		s.drop = cmp.Or(s.drop, t.dropOf(d.peer.place, last.role, last.Flow))
 	}
-	ofOtherAttempt := last.leaves() && s.drop != nil && s.drop.Device != d.index
+	ofOtherAttempt := last.leaves() && s.drop != nil && s.drop.Device != d.Index
 	if ofOtherAttempt {
 		s.drop = nil
 	}
@@ -111,7 +111,7 @@ func (t *Track) surveyReceivedDatagram(s *scene) {
 	innerDrop := s.drop
 	s.drop = t.outerDrop(d.place, last.outer)
 	s.in(func() { s.readStack(cmp.Or(d.bridge, d), netip.AddrPort{}) })
-	isVXLAN := func(d *device) bool { return d.vxlan != nil }
+	isVXLAN := func(d *device) bool { return d.VXLAN != nil }
 	for _, p := range t.observer.places {
 		if p == d.place || slices.ContainsFunc(p.sorted(), isVXLAN) {
 			s.drop = cmp.Or(s.drop, t.outerDrop(p, last.outer), innerDrop, t.dropOf(p, last.role, last.Flow))
@@ -164,14 +164,14 @@ func (t *Track) surveyTunnel(inner *scene) *scene {
 	}
 	d, p := inner.tunnel.device, inner.packet
 	underlay := d.place
-	if d.peerNamespace >= 0 {
+	if d.LinkNamespace >= 0 {
 		underlay = t.observer.places[0]
 	}
-	p.vni = uint32(d.vxlan.VxlanId)
+	p.vni = uint32(d.VXLAN.VxlanId)
 	p.outer = Flow{
 		Protocol: header.ProtoUDP,
-		Src:      netip.AddrPortFrom(address(d.vxlan.SrcAddr), 0),
-		Dst:      netip.AddrPortFrom(inner.tunnel.remotes[0], uint16(d.vxlan.Port)),
+		Src:      netip.AddrPortFrom(address(d.VXLAN.SrcAddr), 0),
+		Dst:      netip.AddrPortFrom(inner.tunnel.remotes[0], uint16(d.VXLAN.Port)),
 	}
 	s := t.newScene(underlay, inner.role, p)
 	// Until it is routed out, the datagram belongs to the VXLAN device and its namespace.

@@ -14,6 +14,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/kerneldrops"
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/internal/kernel/netdev"
 	"github.com/overlayd/overlayd/internal/netfilter/firewall"
 )
 
@@ -138,7 +139,7 @@ func TestIsBoundary(t *testing.T) {
 
 // TestRedirect checks that a closed port behind NAT is put down to the rule.
 func TestRedirect(t *testing.T) {
-	in, rule := &device{name: "eth0"}, &firewall.Rule{Base: &firewall.Chain{Table: &firewall.Table{Name: "t"}}, Chain: "proxy", Number: 2}
+	in, rule := &device{Device: netdev.Device{Name: "eth0"}}, &firewall.Rule{Base: &firewall.Chain{Table: &firewall.Table{Name: "t"}}, Chain: "proxy", Number: 2}
 	for to, want := range map[string]bool{"10.244.2.2:80": false, "10.244.2.2:15001": true} {
 		k := &stackScene{in: in, route: route{local: true}, after: flowOf(header.ProtoTCP, "10.244.1.2:40000", to), dnat: rule}
 		if s := (&scene{place: new(Place), flow: web, stack: k}).atSocket(); strings.HasPrefix(s.Reason, "rule 2 of chain proxy") != want {
@@ -150,7 +151,7 @@ func TestRedirect(t *testing.T) {
 // TestBeyondVeth checks that only a drop at the far end of the uplink belongs to the path.
 func TestBeyondVeth(t *testing.T) {
 	for function, want := range map[string]string{"__dev_forward_skb2": "path to 192.0.2.2", "__dev_queue_xmit": ""} {
-		s := &scene{place: new(Place), flow: tunnels[0], seen: &sighting{out: true, device: &device{kind: "veth"}}, drop: &kerneldrops.Drop{Function: function}}
+		s := &scene{place: new(Place), flow: tunnels[0], seen: &sighting{out: true, device: &device{Device: netdev.Device{Kind: "veth"}}}, drop: &kerneldrops.Drop{Function: function}}
 		if step := s.beyondVeth(); step.GetPlace() != want {
 			t.Errorf("%s: %v", function, step)
 		}
@@ -183,10 +184,10 @@ func TestLacksGateway(t *testing.T) {
 		want   bool
 	}{
 		"healthy":             {func(*site) {}, false},
-		"no address":          {func(w *site) { w.bridge.addresses = nil }, true},
-		"another address":     {func(w *site) { w.bridge.addresses[0] = netip.MustParsePrefix("10.244.1.9/24") }, false},
-		"a bridge to the LAN": {func(w *site) { w.bridge.addresses, w.uplink.bridge = nil, w.bridge }, false},
-		"a container has it":  {func(w *site) { w.bridge.addresses, w.db.addresses = nil, w.bridge.addresses }, false},
+		"no address":          {func(w *site) { w.bridge.Addresses = nil }, true},
+		"another address":     {func(w *site) { w.bridge.Addresses[0] = netip.MustParsePrefix("10.244.1.9/24") }, false},
+		"a bridge to the LAN": {func(w *site) { w.bridge.Addresses, w.uplink.bridge = nil, w.bridge }, false},
+		"a container has it":  {func(w *site) { w.bridge.Addresses, w.db.Addresses = nil, w.bridge.Addresses }, false},
 	} {
 		w := newSite(web)
 		c.change(w)
@@ -235,7 +236,7 @@ func TestMisrouted(t *testing.T) {
 		{"0.0.0.0/0", w.uplink, cause.StepNoBridgeRoute},
 		{"10.244.1.0/25", w.uplink, cause.StepWrongRoute},
 	} {
-		way := &RouteChoice{To: toDB.Dst.Addr(), Device: c.out.name, Route: netip.MustParsePrefix(c.route)}
+		way := &RouteChoice{To: toDB.Dst.Addr(), Device: c.out.Name, Route: netip.MustParsePrefix(c.route)}
 		step := w.misrouted(&scene{place: w.host, stack: &stackScene{way: way, route: route{out: c.out}}})
 		checkComplete(t, c.route, step)
 		if cause.Of(step).ID != c.want {

@@ -138,7 +138,7 @@ func (t *Track) learnRequest(s *sighting) {
 
 // keep stores a sighting, or counts it if it repeats one.
 func (t *Track) keep(s sighting) {
-	if t.injected && s.out && s.outer.valid() && s.device.kind == "loopback" {
+	if t.injected && s.out && s.outer.valid() && s.device.Kind == "loopback" {
 		return
 	}
 	if s.Protocol == protoNeighbor {
@@ -175,7 +175,7 @@ func (t *Track) keepDrops(all []kerneldrops.Drop) {
 			return f.valid() && (involves(f.Src.Addr()) || involves(f.Dst.Addr()))
 		}
 		concerns := near(t.flow) || d.SourcePort == t.flow.Src.Port() || slices.ContainsFunc(t.sightings, func(s sighting) bool {
-			return near(s.Flow) || near(s.outer) || s.device.vxlan != nil && int(d.Port) == s.device.vxlan.Port
+			return near(s.Flow) || near(s.outer) || s.device.VXLAN != nil && int(d.Port) == s.device.VXLAN.Port
 		})
 		if concerns && !incidental(d) && len(t.drops) < maxDrops {
 			t.drops = append(t.drops, d)
@@ -288,8 +288,8 @@ func (s *sighting) isFloodedCopy() bool {
 	if s.out || s.addressed || d.bridge != nil {
 		return false
 	}
-	unwatchedPeer := d.kind == "veth" && d.peer == nil && !d.place.isHost() // as on overlayd's bridges
-	fromBridge := d.kind == "bridge" || d.peer != nil && d.peer.bridge != nil || unwatchedPeer
+	unwatchedPeer := d.Kind == "veth" && d.peer == nil && !d.place.isHost() // as on overlayd's bridges
+	fromBridge := d.Kind == "bridge" || d.peer != nil && d.peer.bridge != nil || unwatchedPeer
 	return fromBridge && d.place.owner(s.Dst.Addr()) == nil
 }
 
@@ -310,7 +310,7 @@ func (s *sighting) delivers() bool {
 
 // leaves reports whether the packet goes where it is not watched.
 func (s *sighting) leaves() bool {
-	return s != nil && s.out && s.device.peer == nil && !slices.Contains([]string{"bridge", "vxlan", "loopback"}, s.device.kind)
+	return s != nil && s.out && s.device.peer == nil && !slices.Contains([]string{"bridge", "vxlan", "loopback"}, s.device.Kind)
 }
 
 // roles returns those of the packet that the track is about, and of its reply.

@@ -16,7 +16,7 @@ import (
 	"github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/controlplane/api"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/internal/kernel/nldump"
+	"github.com/overlayd/overlayd/internal/kernel/netdev"
 	"github.com/overlayd/overlayd/internal/kernel/route"
 	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 )
@@ -131,20 +131,19 @@ func surveyEnd(lab *testbed.Lab, h *testbed.Host, p Packet, macField string) (en
 		}
 	}
 	for i, ns := range places {
-		var links []netlink.Link
-		if err := ns.Do(func() (err error) { links, err = nldump.Links(); return err }); err != nil {
+		var links []netdev.Device
+		if err := ns.Do(func() (err error) { links, err = netdev.List(); return err }); err != nil {
 			return end{}, fmt.Errorf("list the interfaces of %s: %w", ns.Name(), err)
 		}
-		for _, link := range links {
-			a := link.Attrs()
-			if mac := p.Bytes(frame.Field(macField)); len(mac) > 0 && bytes.Equal(a.HardwareAddr, mac) {
-				e.Inner = device{ns.Name(), a.Name, a.MTU}
+		for _, l := range links {
+			if mac := p.Bytes(frame.Field(macField)); len(mac) > 0 && bytes.Equal(l.MAC, mac) {
+				e.Inner = device{ns.Name(), l.Name, l.MTU}
 			}
-			if v, ok := link.(*netlink.Vxlan); ok && i == 0 && isVXLAN && uint64(v.VxlanId) == p.number(vxlan, "VNI") {
-				e.VTEP, e.Bridged = kernelVTEP, a.MasterIndex != 0
+			if l.VXLAN != nil && i == 0 && isVXLAN && uint64(l.VXLAN.VxlanId) == p.number(vxlan, "VNI") {
+				e.VTEP, e.Bridged = kernelVTEP, l.Master != 0
 			}
-			if i == 0 && a.Name == uplink {
-				e.UplinkMTU = a.MTU
+			if i == 0 && l.Name == uplink {
+				e.UplinkMTU = l.MTU
 			}
 		}
 	}
