@@ -27,6 +27,7 @@ func Check(fsys fs.FS) ([]Finding, error) {
 		t.checkFrozen(s)
 		t.checkTestKits(s)
 		t.checkDecoder(s)
+		t.checkKernel(s)
 		t.checkGlobals(s)
 		t.checkStyle(s)
 		if under(s.dir, "dataplane") && !s.test && !isTestKit(s.dir) {

@@ -1,5 +1,5 @@
 // Command layout checks the structure of the module: top-level folders, imports between packages, package comments,
-// global state and compressed code. It prints one line for each finding:
+// global state, compressed code, and access to the kernel outside internal/kernel. It prints one line for each finding:
 //
 //	path:line: what is wrong; what to do
 //

@@ -107,3 +107,22 @@ var badFolders = map[string]bool{
 var fixedVars = map[string]bool{
 	"dataplane/addr.Broadcast": true, // an array
 }
+
+// kernelDir owns route queries, netlink subscriptions, sysctls, changes of network namespace, and the repetition of dumps.
+const kernelDir = "internal/kernel"
+
+// dumpNames are the flag of a netlink dump, and the functions and methods of package netlink that set it.
+var dumpNames = []string{
+	"NLM_F_DUMP", "AddrList", "BridgeVlanList", "ChainList", "ClassList", "FilterList", "LinkGetProtinfo", "LinkList",
+	"NeighList", "NeighListExecute", "NeighProxyList", "QdiscList", "RouteList", "RouteListFiltered", "RouteListFilteredIter",
+	"RuleList", "RuleListFiltered", "XfrmPolicyList", "XfrmStateList",
+}
+
+// ownDumps lists the files whose dumps do without package nldump, each with the reason.
+var ownDumps = map[string]string{
+	"cmd/internal/doctor/evidence/netlink.go": "the kernel does not mark a dump of sockets as interrupted",
+	"internal/netfilter/ctflow/table.go":      "the kernel does not mark a dump of conntrack as interrupted",
+	"internal/netfilter/nft/conn.go":          "it repeats its dumps itself, because they are long and any transaction interrupts them",
+	"internal/netfilter/nft/elements.go":      "it only measures a dump, and ends it early",
+	"internal/netfilter/nft/read.go":          "changes of other tables mark the list of rules, but do not disturb it",
+}
