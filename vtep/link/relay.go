@@ -157,7 +157,8 @@ func nameOwner(name string) string {
 func prepareRelayEnd(dev, alias string) (index int, err error) {
 	err = change(dev, "prepare it", func(l netlink.Link) error {
 		index = l.Attrs().Index
-		if err := errors.Join(sysctl.EnsureAll(dev, relaySettings...), netlink.LinkSetAlias(l, alias), netlink.LinkSetARPOff(l)); err != nil {
+		err := errors.Join(sysctl.EnsureAll(dev, relaySettings...), netlink.LinkSetAlias(l, alias), netlink.LinkSetARPOff(l))
+		if err != nil {
 			return err
 		}
 		return netlink.LinkSetUp(l)
