@@ -34,6 +34,9 @@ func findPath(local, peer netip.Addr, port uint16) (path, error) {
 	fail := func(err error) (path, error) {
 		return path{}, fmt.Errorf("finding the route from %v to %v: %w", local, peer, err)
 	}
+	if !local.IsValid() { // the kernel would choose a source, which a BPF program cannot
+		return fail(unix.EINVAL)
+	}
 	var c rtnl.Conn
 	defer c.Close()
 	entry, err := route.Ask(&c, q)
