@@ -58,7 +58,7 @@ func decode(message []byte) (Device, error) {
 		Loopback:      a.RawFlags&unix.IFF_LOOPBACK != 0,
 		XDP:           a.Xdp != nil && a.Xdp.Attached,
 		LinkIndex:     a.ParentIndex,
-		LinkNamespace: int(int32(a.NetNsID)), // the library reads it as unsigned
+		LinkNamespace: a.NetNsID,
 		VXLAN:         vxlan,
 		Attributes:    message[unix.SizeofIfInfomsg:],
 	}, nil

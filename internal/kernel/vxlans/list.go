@@ -46,7 +46,7 @@ func list() ([]Device, error) {
 		if l.VXLAN == nil {
 			return nil, nil // The kernel ignores the filter while its vxlan module is not loaded.
 		}
-		if l.LinkNamespace == rtnl.NoNamespace {
+		if socketNamespace(l) == rtnl.NoNamespace {
 			devices = append(devices, describe(l, rtnl.NoNamespace))
 		}
 	}
@@ -63,7 +63,7 @@ func list() ([]Device, error) {
 		return nil, err
 	}
 	for _, l := range away {
-		if l.LinkNamespace == self {
+		if socketNamespace(l.Device) == self {
 			devices = append(devices, describe(l.Device, l.namespace))
 		}
 	}
@@ -93,13 +93,17 @@ func linksElsewhere(c *rtnl.Conn) ([]link, error) {
 			return nil, err
 		}
 		for _, l := range there {
-			if l.VXLAN != nil && l.LinkNamespace != rtnl.NoNamespace {
+			if l.VXLAN != nil && socketNamespace(l) != rtnl.NoNamespace {
 				away = append(away, link{l, id})
 			}
 		}
 	}
 	return away, nil
 }
+
+// socketNamespace returns the ID of the namespace of a device's socket. The kernel reports -1 for a namespace that is being deleted,
+// which package netlink reads as unsigned.
+func socketNamespace(l netdev.Device) int { return int(int32(l.LinkNamespace)) }
 
 // ownID returns the ID that the namespace of the calling thread has for itself.
 func ownID(c *rtnl.Conn) (int, error) {
