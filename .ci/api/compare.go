@@ -272,7 +272,10 @@ func (c *comparison) named(t *types.Named) types.Type {
 // short writes a type with package names in place of import paths.
 func short(t types.Type) string { return types.TypeString(t, (*types.Package).Name) }
 
-const cmdInternal = "github.com/overlayd/overlayd/cmd/internal/"
+const (
+	cmdInternal = "github.com/overlayd/overlayd/cmd/internal/"
+	topInternal = "github.com/overlayd/overlayd/internal/"
+)
 
 // replaced maps internal types of released fields to their successors, by package and name. A program could not name these
 // types, so they may move.
@@ -281,6 +284,13 @@ var replaced = map[[2]string][2]string{
 	{cmdInternal + "pods", "Directory"}:    {cmdInternal + "cni/pods", "Directory"},
 	{cmdInternal + "hostcheck", "Contact"}: {cmdInternal + "doctor/facts", "Contact"},
 	{cmdInternal + "hostcheck", "Local"}:   {cmdInternal + "doctor/facts", "Snapshot"},
+
+	{topInternal + "fdstore", "Slot"}:      {topInternal + "supervise/fdstore", "Slot"},
+	{topInternal + "fdstore", "Store"}:     {topInternal + "supervise/fdstore", "Store"},
+	{topInternal + "health", "Problem"}:    {topInternal + "diagnosis/health", "Problem"},
+	{topInternal + "hostfacts", "State"}:   {topInternal + "diagnosis/hostfacts", "State"},
+	{topInternal + "route", "Scope"}:       {topInternal + "kernel/route", "Scope"},
+	{topInternal + "watchdog", "Watchdog"}: {topInternal + "supervise/watchdog", "Watchdog"},
 
 	{"github.com/overlayd/overlayd/cmd/overlayd/explain", "policies"}: {cmdInternal + "doctor/explain", "policies"},
 }
