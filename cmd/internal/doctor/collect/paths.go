@@ -51,7 +51,8 @@ func Paths(ctx context.Context, targets []Target) []facts.Path {
 		if p.NoRoute == "" {
 			probing.Go(func() {
 				if m := answered(ctx, t.At); m != nil {
-					p.Answers, p.Carries = true, m.search(ctx, p.Address, p.Route.MTU, wide)
+					p.Carries = m.search(ctx, p.Address, p.Route.MTU, wide)
+					p.Answers = p.Carries.Size > 0
 				}
 			})
 		}
@@ -60,7 +61,7 @@ func Paths(ctx context.Context, targets []Target) []facts.Path {
 	return all
 }
 
-// Narrowest returns the narrowest of the paths to some hosts, and the hosts that answer no probe. It tries no size above limit, so a
+// Narrowest returns the narrowest of the paths to some hosts, and the hosts that it could not measure. It tries no size above limit, so a
 // path that carries that much costs two probes. The size is 0 if no host answers.
 func Narrowest(ctx context.Context, targets []Target, limit int) (narrowest facts.Path, silent []netip.Addr) {
 	for batch := range slices.Chunk(targets, MaxHosts) {
@@ -113,9 +114,12 @@ func probeAtLimit(ctx context.Context, targets []Target, limit int) []probedPath
 	return paths
 }
 
-// search measures the path up to limit. It leaves the size 0 if the host has gone down during the search.
+// search measures the path up to limit. It leaves the size 0 if ctx ends or the host goes down during the search.
 func (p *probedPath) search(ctx context.Context, limit int) {
 	p.Carries = p.method.search(ctx, p.Address, min(limit, p.Route.MTU), true)
+	if p.Carries.Size == 0 {
+		return
+	}
 	if err := p.method.try(p.Address, p.Carries.Size); err != nil {
 		p.Carries.Size = 0
 	}

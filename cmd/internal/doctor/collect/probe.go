@@ -192,7 +192,7 @@ func answered(ctx context.Context, to netip.AddrPort) *method {
 }
 
 // search finds the largest packet up to limit that reaches a host which answers small probes. A lost probe takes a timeout, so a wide
-// search sends the probes of a round together.
+// search sends the probes of a round together. The result is zero if ctx ends first.
 func (m method) search(ctx context.Context, to netip.Addr, limit int, wide bool) facts.Measured {
 	var reported atomic.Bool
 	passes := func(size int) bool {
@@ -213,6 +213,9 @@ func (m method) search(ctx context.Context, to netip.Addr, limit int, wide bool)
 		round = inTurn
 	}
 	size := pathmtu.Largest(limit-1, func(sizes []int) int { return round(sizes, passes) })
+	if ctx.Err() != nil { // the sizes that were not tried look like losses
+		return facts.Measured{}
+	}
 	return facts.Measured{Size: max(size, smallest), Method: m.name, Reported: reported.Load()}
 }
 
