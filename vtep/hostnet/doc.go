@@ -4,7 +4,7 @@
 //     same for overlayd's own networks.
 //   - VXLAN bypasses conntrack, except with peers whose datagrams the host's firewall accepts only when they are tracked.
 //     BlockedPeers lists those whose datagrams it does not accept at all.
-//   - A Host reports, each with a remedy: bridges with a larger MTU than the uplink, conntrack and neighbour tables that
+//   - A Host reports, each with a fix: bridges with a larger MTU than the uplink, conntrack and neighbour tables that
 //     fill up or lose packets, masquerade rules whose ports collide, wrong UDP checksums, and duplicate addresses.
 //
 // The rules are parts of package hostrules. Host.Run checks every half minute. It starts one goroutine that restores the

@@ -12,7 +12,6 @@ import (
 
 	"github.com/overlayd/overlayd/internal/kernel/nldump"
 	"github.com/overlayd/overlayd/internal/kernel/route"
-	lookup "github.com/overlayd/overlayd/internal/kernel/route"
 	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/internal/netfilter/balance"
 )
@@ -80,7 +79,7 @@ func (r replyRule) netlink() *netlink.Rule {
 	out := netlink.NewRule()
 	out.Family, out.Priority, out.Table, out.Mark, out.Protocol = r.family, r.priority, r.table, r.mark, replyProtocol
 	if r.source.IsValid() {
-		out.Src = lookup.Network(r.source)
+		out.Src = route.Network(r.source)
 	}
 	if r.udpPorts.Start != 0 {
 		out.IPProto, out.Sport = unix.IPPROTO_UDP, &r.udpPorts
@@ -95,7 +94,7 @@ func (r replyRoute) netlink(device int) *netlink.Route {
 	}
 	return &netlink.Route{
 		Table:     r.table,
-		Dst:       lookup.Network(netip.PrefixFrom(all, 0)),
+		Dst:       route.Network(netip.PrefixFrom(all, 0)),
 		Gw:        r.via.AsSlice(),
 		LinkIndex: device,
 		Protocol:  replyProtocol,
@@ -137,7 +136,7 @@ func pruneRules(family int, wanted map[replyRule]bool) (errs []error) {
 		}
 		found := replyRule{family: family, priority: r.Priority, table: r.Table, mark: r.Mark}
 		if r.Src != nil {
-			found.source = lookup.Destination(&netlink.Route{Dst: r.Src})
+			found.source = route.Destination(&netlink.Route{Dst: r.Src})
 		}
 		if r.Sport != nil {
 			found.udpPorts = *r.Sport

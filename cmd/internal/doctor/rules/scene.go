@@ -49,7 +49,7 @@ func onLosses(claim func(*facts.KernelDrop) bool, apply func(*scene)) struct{} {
 	return register(observed, scenes(claim, apply))
 }
 
-// scenes returns a rule that calls apply for each namespace with losses. It skips containers that are starting or stopping.
+// scenes returns a rule that calls apply for each namespace with losses. It skips containers that changed while doctor watched.
 func scenes(claim func(*facts.KernelDrop) bool, apply func(*scene)) func(*facts.Snapshot, *report) {
 	return func(s *facts.Snapshot, r *report) {
 		if s.Evidence == nil || len(s.Evidence.Losses) == 0 {
