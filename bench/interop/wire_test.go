@@ -3,6 +3,7 @@
 package interop
 
 import (
+	"bytes"
 	"encoding/binary"
 	"encoding/hex"
 	"errors"
@@ -256,8 +257,12 @@ func isOverlaydFrame(b []byte) bool {
 	if len(b) < udp+header.UDPLen || b[protocol] != header.ProtoUDP || header.UDP(b[udp:]).DstPort() != header.VXLANPort {
 		return false
 	}
-	vni, _, _ := frametest.Datagram(b[udp+header.UDPLen:])
-	return !probe.Is(b[udp+header.UDPLen:]) && vni != kernelVNI
+	payload := b[udp+header.UDPLen:]
+	if bytes.Equal(payload, make([]byte, header.VXLANLen)) { // doctor tests whether the port of a kernel device is open
+		return false
+	}
+	vni, _, _ := frametest.Datagram(payload)
+	return !probe.Is(payload) && vni != kernelVNI
 }
 
 // verifyOuter is frametest.Verify for a tunnel, which may leave out the UDP checksum over IPv6 (RFC 6935).
