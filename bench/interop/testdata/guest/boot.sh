@@ -80,4 +80,4 @@ ip netns exec "$netns" "${machine[@]}" -nodefaults -nic none -display none -seri
 	-netdev tap,id=card0,ifname=card0,script=no,downscript=no -device virtio-net-pci,netdev=card0,mac=02:00:00:00:00:10,romfile= \
 	-netdev tap,id=card1,ifname=card1,script=no,downscript=no -device virtio-net-pci,netdev=card1,mac=02:00:00:00:00:11,romfile= \
 	-kernel "kernel/boot/vmlinuz-$version" -initrd initrd \
-	-append "console=$console quiet loglevel=4 panic=-1 panic_on_warn=1 mitigations=off norandmaps init_on_alloc=0 audit=0" </dev/null
+	-append "console=$console quiet loglevel=4 panic=-1 panic_on_warn=1 mitigations=off norandmaps init_on_alloc=0 audit=0 tsc=reliable" </dev/null

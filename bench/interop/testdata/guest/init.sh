@@ -30,8 +30,6 @@ fi
 /guest/bin/busybox --install -s /guest/bin
 read -r path </guest/path
 export PATH="$path:/guest/bin" HOME=/root
-# Docker, overlayd and the tests are Go programs, and the guest has more memory than CPU time.
-export GOGC=400
 
 mount -t proc proc /proc
 mount -t sysfs sysfs /sys
@@ -53,6 +51,11 @@ modprobe -a tun virtio_net # udev would
 echo 3 >/proc/sys/net/core/devconf_inherit_init_net
 hostname guest
 ip link set lo up
+
+# Docker, overlayd and the tests are Go programs, and the guest has more memory than CPU time.
+export GOGC=400
+# Their runtime polls every 20 us, and each context switch empties qemu's caches. All processes inherit this slack.
+echo 2000000 >/proc/self/timerslack_ns
 
 set +e
 echo "Linux $(uname -rm)"
