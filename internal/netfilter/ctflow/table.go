@@ -10,6 +10,8 @@ import (
 	"github.com/mdlayher/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 )
 
 // Tuple is one direction of a flow.
@@ -87,6 +89,11 @@ func Sample(n int) (flows []Flow, err error) {
 }
 
 func dump(each func(f Flow, message []byte) (more bool)) error {
+	// All namespaces share one hash table, and a dump visits each of its buckets. That takes milliseconds even if this namespace
+	// has no entry, as is usual in a new or idle container.
+	if sysctl.Get("net/netfilter/nf_conntrack_count") == "0" {
+		return nil
+	}
 	err := request(nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP, []byte{unix.AF_UNSPEC, unix.NFNETLINK_V0, 0, 0}).
 		ExecuteIter(unix.NETLINK_NETFILTER, 0, func(message []byte) bool {
 			f, ok := parse(message)
