@@ -59,6 +59,8 @@ scripts:
   postinstall: docs/deploy/package/postinstall.sh
   preremove: docs/deploy/package/preremove.sh
   postremove: docs/deploy/package/postremove.sh
+rpm:
+  compression: gzip:6 # as for the .deb; the default of 9 is several times slower
 overrides:
   deb:
     recommends: [iproute2]
