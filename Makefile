@@ -148,6 +148,10 @@ lab: build ## run a five-host cluster in network namespaces, send traffic and ki
 deps: ## install the programs that make e2e and make lint need (root); without apt, list them
 	@.ci/deps
 
+# Tests start thousands of short-lived Go programs, which spend much of their time collecting garbage. make stock and make soak
+# leave each program its default.
+test race e2e: export GOGC ?= 300
+
 .PHONY: test
 test: ## run the tests of each package, and a cluster behind a narrow hop; needs only Go
 	@$(RUNNER) $(PKG)
