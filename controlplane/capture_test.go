@@ -16,6 +16,8 @@ import (
 )
 
 // A node streams captures under its own name, and only to members.
+//
+//test:foreground
 func TestCapture(t *testing.T) {
 	s := newSite(t)
 	a, b := s.host(), s.host()

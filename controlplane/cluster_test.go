@@ -1,3 +1,5 @@
+//test:background
+
 package controlplane
 
 import (
@@ -17,7 +19,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"go.uber.org/goleak"
 
-	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/consensus"
 	"github.com/overlayd/overlayd/controlplane/gossip/gossiptest"
 	"github.com/overlayd/overlayd/controlplane/internal/manager"

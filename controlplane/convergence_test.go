@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/consensus"
 )
 
@@ -85,6 +85,7 @@ func (a *arrivals) inForce(nodes int) []time.Duration {
 // convergence time. With OVERLAYD_SOAK it runs 1,000 endpoints for a minute and enforces a limit.
 //
 //test:soak
+//test:foreground
 func TestConvergence(t *testing.T) {
 	endpoints, moves, full := 50, 60, os.Getenv("OVERLAYD_SOAK") != ""
 	if full {

@@ -203,6 +203,8 @@ func TestForceLeavesAMajority(t *testing.T) {
 }
 
 // A crash during Init leaves no membership and does not block the next Init.
+//
+//test:foreground
 func TestInitAfterCrash(t *testing.T) {
 	s := newSite(t)
 	h := s.host()

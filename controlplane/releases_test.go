@@ -134,6 +134,7 @@ func (h *host) content() string {
 	return strings.Join(out, "\n")
 }
 
+//test:foreground
 func TestDirectoriesOfReleases(t *testing.T) {
 	for commit, r := range releases {
 		t.Run(commit, r.opensDirectories)
@@ -191,6 +192,7 @@ func (r stored) opensDirectories(t *testing.T) {
 	}
 }
 
+//test:foreground
 func TestBackupsOfReleases(t *testing.T) {
 	for commit, r := range releases {
 		t.Run(commit, r.restoresBackup)

@@ -47,6 +47,8 @@ func impostor(t *testing.T, at *host, creds *identity.Credentials, index uint64)
 }
 
 // A node accepts its removal only from a manager of its own cluster with a newer state.
+//
+//test:foreground
 func TestMissing(t *testing.T) {
 	s := newSite(t)
 	a, w, v, stranger := s.host(), s.host(), s.host(), s.host()

@@ -30,6 +30,8 @@ func TestCertificateNearItsEnd(t *testing.T) {
 }
 
 // Clock skew is measured from the managers' responses and reported when it is large.
+//
+//test:foreground
 func TestClocks(t *testing.T) {
 	const at = "192.0.2.1:7789"
 	off := 5 * time.Minute

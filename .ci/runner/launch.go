@@ -87,6 +87,9 @@ func (l *launcher) run(ctx context.Context, j job) result {
 	// The kernel divides the cores between sessions first (sched_autogroup). With one each, a test that compiles or floods
 	// cannot starve the others.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	if j.lowPriority {
+		inBackground(cmd)
+	}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGINT) }
 	cmd.WaitDelay = grace
 	if l.isolated {

@@ -55,7 +55,7 @@ func parseOptions(argv []string, out io.Writer) (options, error) {
 	flags.BoolVar(&o.list, "list", false, "only print the selected tests, as lines of JSON")
 	flags.BoolVar(&o.strict, "strict", false, "fail if a test was skipped")
 	flags.IntVar(&o.jobs, "jobs", min(jobsPerCore*runtime.GOMAXPROCS(0), 32),
-		"how many tests may run at once; half of them may be end-to-end tests")
+		"how many tests may run at once; two thirds of them may be end-to-end tests")
 	flags.DurationVar(&o.timeout, "timeout", 10*time.Minute, "time limit of each test")
 	flags.DurationVar(&o.slow, "slow", 10*time.Second, "list the tests that take this long")
 	if err := flags.Parse(argv); err != nil {
@@ -117,7 +117,7 @@ func runTests(ctx context.Context, o options, out io.Writer) (passed bool, err e
 }
 
 // runPhases begins with the tests that run alone. They leave the cores idle for most of their time, so the binaries of the other
-// tests are built meanwhile, in the background.
+// tests are built meanwhile, in the background. Then the tests that may run in the background use that time.
 func runPhases(ctx context.Context, p plan, most int, b builder, l *launcher, r *report) error {
 	test := func(j job) {
 		r.start(j)
@@ -136,10 +136,18 @@ func runPhases(ctx context.Context, p plan, most int, b builder, l *launcher, r 
 		r.timed("build the tests that run alone", func() { firstErr = b.build(ctx, first, filepath.Join(l.dir, "first")) })
 		b.background = true
 	}
-	building.Go(func() { restErr = b.build(ctx, rest, filepath.Join(l.dir, "rest")) })
+	whileAlone, endAlone := context.WithCancel(ctx)
+	defer endAlone()
+	building.Go(func() {
+		restErr = b.build(ctx, rest, filepath.Join(l.dir, "rest"))
+		if most > 1 {
+			others = whileOthersWait(whileAlone, built(others), min(most-1, runtime.GOMAXPROCS(0)), test)
+		}
+	})
 	if len(alone) > 0 {
 		r.timed(fmt.Sprintf("run %d tests alone", len(alone)), func() { inTurn(ctx, built(alone), test) })
 	}
+	endAlone()
 	r.timed("build the tests that run in parallel", building.Wait)
 	r.timed(fmt.Sprintf("run %d tests in parallel", len(others)), func() { overlap(ctx, built(others), most, idleMeter(), test) })
 	return errors.Join(firstErr, restErr)

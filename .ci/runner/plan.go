@@ -79,7 +79,8 @@ func (s *suite) String() string {
 type job struct {
 	suite *suite
 	test
-	engine engine
+	engine      engine
+	lowPriority bool
 }
 
 func (j job) String() string {
@@ -122,7 +123,7 @@ func (p *plan) addPackage(pk *pkg, s selection) {
 				chosen = raceSuite
 			}
 			for _, e := range enginesOf(t, r.tier, s.docker) {
-				p.jobs = append(p.jobs, job{chosen, t, e})
+				p.jobs = append(p.jobs, job{suite: chosen, test: t, engine: e})
 			}
 		}
 	}

@@ -27,11 +27,46 @@ func inTurn(ctx context.Context, jobs []job, test func(job)) {
 	}
 }
 
+// whileOthersWait calls test at the lowest priority for the jobs that allow it. When ctx ends, it
+// lets the running ones finish. It returns the jobs that it has not started.
+func whileOthersWait(ctx context.Context, jobs []job, workers int, test func(job)) (left []job) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	busy := make(chan struct{}, workers)
+	for _, j := range jobs {
+		if !j.mayRunInBackground() || ctx.Err() != nil {
+			left = append(left, j)
+			continue
+		}
+		select {
+		case <-ctx.Done():
+			left = append(left, j)
+		case busy <- struct{}{}:
+			j.lowPriority = true
+			wg.Go(func() {
+				test(j)
+				<-busy
+			})
+		}
+	}
+	return left
+}
+
+// nextJob returns the index of the job to start, or -1. End-to-end tests come first, so that a run ends with short tests and not
+// with one long test on idle cores.
+func nextJob(jobs []job, roomForEndToEnd bool) int {
+	long := slices.IndexFunc(jobs, func(j job) bool { return j.tier != fast })
+	if long >= 0 && roomForEndToEnd {
+		return long
+	}
+	return slices.IndexFunc(jobs, func(j job) bool { return j.tier == fast })
+}
+
 // overlap calls test for each job, up to most at once. One job per core starts at once. More start while cores are idle:
 // tests that wait then overlap, and tests that compute do not starve the others.
 //
-// An end-to-end test brings several daemons or container engines with it, so at most half of the jobs are such tests. The short
-// tests of single packages fill the time that they spend waiting.
+// An end-to-end test brings several daemons or container engines with it, so at most two thirds of the jobs are such tests.
+// The short tests of single packages fill the time that they spend waiting.
 func overlap(ctx context.Context, jobs []job, most int, idle func() float64, test func(job)) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -41,8 +76,9 @@ func overlap(ctx context.Context, jobs []job, most int, idle func() float64, tes
 	least := runtime.GOMAXPROCS(0)
 	running, limit, byTier := 0, least, map[tier]int{}
 	for len(jobs) > 0 && ctx.Err() == nil {
-		full := running-byTier[fast] >= max(1, most/2)
-		if i := slices.IndexFunc(jobs, func(j job) bool { return j.tier == fast || !full }); i >= 0 && running < min(limit, most) {
+		roomForEndToEnd := running-byTier[fast] < max(1, 2*most/3)
+		i := nextJob(jobs, roomForEndToEnd)
+		if i >= 0 && running < min(limit, most) {
 			j := jobs[i]
 			jobs = slices.Delete(jobs, i, i+1)
 			running++

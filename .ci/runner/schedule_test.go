@@ -1,7 +1,11 @@
 package main
 
 import (
+	"context"
+	"fmt"
 	"runtime"
+	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -19,7 +23,7 @@ func TestSchedule(t *testing.T) {
 	}{
 		{"idle cores", 1, fast, cores + 2, cores + 2},
 		{"busy cores", 0, fast, cores + 2, cores},
-		{"half may be end-to-end tests", 1, e2e, 2*cores + 2, cores + 1},
+		{"two thirds may be end-to-end tests", 1, e2e, 3 * cores, 2 * cores},
 		{"one job", 1, e2e, 1, 1},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -61,6 +65,43 @@ func TestShortTestsFillIdleCores(t *testing.T) {
 		})
 		if took := time.Since(began); took > 2*time.Minute+5*time.Second {
 			t.Errorf("two rounds of end-to-end tests of a minute took %v", took)
+		}
+	})
+}
+
+func TestEndToEndTestsStartFirst(t *testing.T) {
+	jobs := []job{{test: test{tier: fast}}, {test: test{tier: e2e}}}
+	got := []int{nextJob(jobs, true), nextJob(jobs, false), nextJob(jobs[1:], false), nextJob(jobs[:1], true)}
+	if want := []int{1, 0, -1, 0}; !slices.Equal(got, want) {
+		t.Errorf("the next jobs are %v, want %v", got, want)
+	}
+}
+
+// Each job either runs in the background, or is left for the next phase.
+func TestBackgroundJobs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		marked := directives{background: true}
+		jobs := []job{
+			{test: test{name: "unmarked"}},
+			{test: test{name: "exception", directives: directives{background: true, foreground: true}}},
+			{test: test{name: "end-to-end", tier: e2e, directives: marked}},
+			{test: test{name: "first", directives: marked}},
+			{test: test{name: "second", directives: marked}},
+			{test: test{name: "late", directives: marked}},
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 90*time.Second)
+		defer cancel()
+		var order []string
+		left := whileOthersWait(ctx, jobs, 1, func(j job) {
+			time.Sleep(time.Minute)
+			order = append(order, fmt.Sprint(j.name, ":", j.lowPriority))
+		})
+		for _, j := range left {
+			order = append(order, fmt.Sprint(j.name, ":", j.lowPriority))
+		}
+		const want = "first:true second:true unmarked:false exception:false end-to-end:false late:false"
+		if got := strings.Join(order, " "); got != want {
+			t.Errorf("got %s, want %s", got, want)
 		}
 	})
 }

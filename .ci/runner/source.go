@@ -24,9 +24,15 @@ type test struct {
 	directives
 }
 
+// mayRunInBackground reports whether the test passes however little CPU time it gets. End-to-end tests never promise that.
+func (t test) mayRunInBackground() bool {
+	return t.background && !t.foreground && t.tier == fast
+}
+
 // directives are the comment lines that begin with //test:. See doc.go.
 type directives struct {
-	alone, norace, soak, stock, docker bool
+	alone, background, foreground bool
+	norace, soak, stock, docker   bool
 }
 
 func (d *directives) read(fset *token.FileSet, group *ast.CommentGroup) error {
@@ -38,9 +44,13 @@ func (d *directives) read(fset *token.FileSet, group *ast.CommentGroup) error {
 		if !ok {
 			continue
 		}
-		flag := map[string]*bool{"alone": &d.alone, "norace": &d.norace, "soak": &d.soak, "stock": &d.stock, "docker": &d.docker}[word]
+		flag := map[string]*bool{
+			"alone": &d.alone, "background": &d.background, "foreground": &d.foreground,
+			"norace": &d.norace, "soak": &d.soak, "stock": &d.stock, "docker": &d.docker,
+		}[word]
 		if flag == nil {
-			return fmt.Errorf("%v: unknown directive %s; use alone, norace, soak, stock or docker", fset.Position(c.Pos()), c.Text)
+			return fmt.Errorf("%v: unknown directive %s; use alone, background, foreground, norace, soak, stock or docker",
+				fset.Position(c.Pos()), c.Text)
 		}
 		*flag = true
 	}

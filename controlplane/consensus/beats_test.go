@@ -348,6 +348,8 @@ func (c *cluster) paced(leader time.Duration) func() bool {
 }
 
 // The default of Timing.Commit is capped, even with a long heartbeat timeout.
+//
+//test:foreground
 func TestCommitIsCapped(t *testing.T) {
 	c := newCluster(t, 1, func(cfg *Config) { cfg.Timing = Timing{Heartbeat: 20 * time.Second} })
 	cfg := c.config(c.nodes[0], &registers{})

@@ -1,3 +1,5 @@
+//test:background
+
 package consensus
 
 import (
@@ -83,6 +85,8 @@ func writeUntilKilled(dir string) {
 }
 
 // A process that is killed (SIGKILL), with the real disk under it, loses nothing that it acknowledged.
+//
+//test:foreground
 func TestKilledProcess(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "raft")
 	acked := -1
@@ -138,6 +142,8 @@ func TestKilledProcess(t *testing.T) {
 }
 
 // On a full file system the node stops, reports the error, and resumes once there is space.
+//
+//test:foreground
 func TestFullFileSystem(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("mounting a small file system needs root")
@@ -210,6 +216,8 @@ func TestFullFileSystem(t *testing.T) {
 }
 
 // A truncated or unreadable file causes a fault in bbolt's memory mapping. That must not crash the process.
+//
+//test:foreground
 func TestFileCutOffWhileInUse(t *testing.T) {
 	dir := t.TempDir()
 	r, err := lead(dir, &registers{})
@@ -266,6 +274,8 @@ func (d *lockedDB) StoreLogs([]*raft.Log) error {
 }
 
 // A call that waits for the lock of a panicked call times out.
+//
+//test:foreground
 func TestPanicUnderAnotherCall(t *testing.T) {
 	d := &lockedDB{locked: make(chan struct{}), writing: make(chan struct{}), fault: make(chan struct{}), abandoned: make(chan struct{})}
 	s := &store{path: "raft.db", db: d, broke: make(chan struct{})}

@@ -1,3 +1,5 @@
+//test:background
+
 package fdb
 
 import (
@@ -5,8 +7,9 @@ import (
 	"net/netip"
 	"testing"
 
-	"github.com/overlayd/overlayd/dataplane/addr"
 	"pgregory.net/rapid"
+
+	"github.com/overlayd/overlayd/dataplane/addr"
 )
 
 func mac(n uint64) addr.MAC { return addr.MACFromUint64(0x020000000000 | n) }

@@ -8,11 +8,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/overlayd/overlayd/dataplane/probe"
 	"go.uber.org/goleak"
+
+	"github.com/overlayd/overlayd/dataplane/probe"
 )
 
 // Two running probers are used concurrently by other goroutines.
+//
+//test:foreground
 func TestRun(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	ctx, cancel := context.WithCancel(t.Context())

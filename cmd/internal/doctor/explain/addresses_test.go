@@ -1,3 +1,5 @@
+//test:background
+
 package explain
 
 import (
