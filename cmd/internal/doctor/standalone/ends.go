@@ -181,11 +181,19 @@ func (h *host) findOther(text string, client bool) (*end, error) {
 		return h.at("/proc/"+text+"/ns/net", "process", text)
 	}
 	for _, n := range h.inner {
-		if n.Role == facts.Container && strings.HasPrefix(n.Name, text+".") { // a task is named SERVICE.SLOT.ID
+		if n.Role == facts.Container && isTaskOf(n.Name, text) {
 			return endOf(n), nil
 		}
 	}
 	return nil, errUnknown
+}
+
+// isTaskOf reports whether a container is a task of a Swarm service, which is named SERVICE.SLOT.ID. text may include the slot.
+func isTaskOf(container, text string) bool {
+	const taskIDLen = 25
+	parts := strings.Split(container, ".")
+	isTask := len(parts) >= 3 && len(parts[len(parts)-1]) == taskIDLen
+	return isTask && strings.HasPrefix(container, text+".")
 }
 
 // only returns the one container that matches.
