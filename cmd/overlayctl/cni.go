@@ -62,6 +62,9 @@ the containernetworking-plugins package.`,
 		},
 		ValidArgsFunction: positions(a.completeClusterNetwork()),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if unused := o.unusedFlag(); unused != "" {
+				fmt.Fprintln(a.stderr, "warning:", unused)
+			}
 			return a.change(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				return a.installCNI(ctx, c, args[0], &o)
 			})
@@ -89,6 +92,17 @@ type cniOptions struct {
 	binDirs   []string
 	plugin    string // "" = beside overlayctl
 	routed    routed
+}
+
+// unusedFlag describes a flag that has no effect, or returns "". It is no error, because released versions accept it.
+func (o *cniOptions) unusedFlag() string {
+	if o.routed.on && o.plugin != "" {
+		return "--plugin has no effect with --routed, which does not use overlayd-cni"
+	}
+	if !o.routed.on && o.routed.netns != cniconf.HostNamespace {
+		return "--host-netns has no effect without --routed"
+	}
+	return ""
 }
 
 // installCNI writes the CNI configuration of a network.
