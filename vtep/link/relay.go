@@ -12,6 +12,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 	"github.com/overlayd/overlayd/internal/text/printable"
+	"github.com/overlayd/overlayd/vtep/internal/offload"
 )
 
 const (
@@ -82,6 +83,10 @@ func (s *Sandbox) AdoptRelay(vni addr.VNI) (*Relay, error) {
 	if r.Inside == 0 || !configured || !Connects(r.Outside) {
 		return s.OpenRelay(vni)
 	}
+	err = offload.SegmentUDP(r.Name) // releases before 0.5.0 leave that offload on
+	if err != nil {
+		return s.OpenRelay(vni)
+	}
 	return r, nil
 }
 
@@ -109,13 +114,21 @@ func (s *Sandbox) newRelay(r *Relay, alias string) error {
 	if err == nil {
 		err = s.Do(func() (err error) { r.Inside, err = prepareRelayEnd(relayInside, alias); return err })
 	}
-	if err == nil { // makes the kernel segment superframes that a program sends from this end
-		err = change(r.Name, "set its gso_max_segs", func(l netlink.Link) error { return netlink.LinkSetGSOMaxSegs(l, 1) })
+	if err == nil {
+		err = segmentBatches(r.Name)
 	}
 	if err != nil {
 		return errors.Join(err, s.CloseRelay())
 	}
 	return nil
+}
+
+// segmentBatches makes the kernel segment the UDP GSO batches that a program sends from a device. gso_max_segs alone is not enough:
+// on Linux 6.12, a batch from a tun or virtio device has a segment count of 0 when the kernel checks that limit.
+func segmentBatches(device string) error {
+	return change(device, "turn its segmentation offload off", func(l netlink.Link) error {
+		return errors.Join(netlink.LinkSetGSOMaxSegs(l, 1), offload.SegmentUDP(device))
+	})
 }
 
 // addRelay creates the pair with both ends down.

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/safchain/ethtool"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
@@ -309,5 +310,34 @@ func TestRepairLeavesTheRelayAlone(t *testing.T) {
 	again, adopted := open(t, vni, 1<<44)
 	if !adopted || again.ID() != s.ID() {
 		t.Errorf("sandbox %s, adopted %v", again.Name(), adopted)
+	}
+}
+
+// A transit veth has no UDP segmentation offload, also if an older release made it. TestUplinks checks the effect on Linux 6.12.
+func TestRelaySegmentsUDP(t *testing.T) {
+	const feature = "tx-udp-segmentation"
+	linktest.Enter(t)
+	vni := newVNI()
+	s, _ := open(t, vni, 1<<44)
+	made := openRelay(t, s, vni)
+	tool, err := ethtool.NewEthtool()
+	linktest.Must(t, err)
+	defer tool.Close()
+	wantOff := func(which string) {
+		t.Helper()
+		features, err := tool.Features(made.Name)
+		linktest.Must(t, err)
+		if on, known := features[feature]; on || !known {
+			t.Errorf("%s is not off on the %s veth", feature, which)
+		}
+	}
+	wantOff("new")
+
+	linktest.Must(t, tool.Change(made.Name, map[string]bool{feature: true}))
+	adopted, err := s.AdoptRelay(vni)
+	linktest.Must(t, err)
+	wantOff("adopted")
+	if *adopted != *made {
+		t.Errorf("%+v has replaced %+v, which interrupts traffic", adopted, made)
 	}
 }
