@@ -122,6 +122,11 @@ overlayctl --socket /run/peer.sock endpoint add secret --netns secret2 --name se
 func startService(t *testing.T) *service {
 	s := &service{t}
 	s.sh(serviceSetup)
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log(s.sh("timeout 20 overlayctl drops || true; timeout 20 overlayctl --socket /run/peer.sock drops || true"))
+		}
+	})
 	s.awaitTraffic()
 	// The resolver of the host is slow, so that queries are under way at each restart.
 	resolver := linktest.UDP(t, netip.MustParseAddrPort("127.0.0.1:53"))
