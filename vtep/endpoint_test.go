@@ -19,6 +19,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/frametest"
 	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/dataplane/probe"
 	"github.com/overlayd/overlayd/dataplane/seal"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/bpf"
 	"github.com/overlayd/overlayd/vtep/link"
@@ -106,6 +107,7 @@ func TestCardJoinsPlainAndEncrypted(t *testing.T) {
 			linktest.Await(t, "joined packets of both kinds", func() bool {
 				wire(func(frame []byte) {
 					switch port, payload := datagramOf(frame); {
+					case probe.Is(payload) || probe.IsFrame(payload): // the measurement of loss tests each source port
 					case seal.Is(payload):
 						sealedPorts[port], joinedSealed = true, joinedSealed || len(payload) > 2000
 					case payload != nil:
