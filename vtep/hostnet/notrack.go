@@ -164,13 +164,14 @@ func others(vnis []uint32) hostrules.Part {
 	}}}}
 }
 
-// forPort returns a base chain and the chain with its rules. Every packet of the host passes the base chain, so that has only one cheap
-// rule.
+// forPort returns a base chain and the chain with its rules. Every packet of the host passes the base chain, so each of its rules
+// begins with the port. It has one for each of the cases, which spare most of the VTEP's datagrams the two jumps.
 func forPort(
 	name string,
 	hook *nftables.ChainHook,
 	priority nftables.ChainPriority,
 	port uint16,
+	cases [][]expr.Any,
 	rules func(*hostrules.Writer),
 ) []hostrules.Chain {
 	inner := hostrules.Chain{Name: name + "_port", Rules: func(w *hostrules.Writer) {
@@ -178,32 +179,50 @@ func forPort(
 		rules(w)
 	}}
 	base := hostrules.Chain{Name: name, Type: nftables.ChainTypeFilter, Hook: hook, Priority: &priority, Rules: func(w *hostrules.Writer) {
-		w.Rule("for the VXLAN port", nft.ToPort(port), w.Jump(inner.Name))
+		for _, match := range cases {
+			w.Rule("for the VXLAN port", nft.ToPort(port), match, w.Jump(inner.Name))
+		}
 	}}
 	return []hostrules.Chain{base, inner}
+}
+
+// pendingPeers returns a match for each family of the addresses. It holds while a check of the packet's peer is under way.
+func pendingPeers(addresses []netip.Addr, incoming bool) (cases [][]expr.Any) {
+	seen := map[string]bool{}
+	for _, a := range addresses {
+		f := flows{a, incoming}
+		if seen[f.chain()] {
+			continue
+		}
+		seen[f.chain()] = true
+		cases = append(cases, slices.Concat(nft.OfFamily(a), f.in(pending, true)))
+	}
+	return cases
 }
 
 // untracked returns the rules that exempt the VTEP's datagrams from conntrack where the firewall allows it.
 func untracked(addresses []netip.Addr, port uint16) hostrules.Part {
 	part := hostrules.Part{Sets: map[string]nftables.SetDatatype{}}
-	part.Chains = forPort("in_bridged", nftables.ChainHookInput, beforeFirewall, port, func(w *hostrules.Writer) {
+	always, bridged := [][]expr.Any{nil}, [][]expr.Any{fromBridge()}
+	part.Chains = forPort("in_bridged", nftables.ChainHookInput, beforeFirewall, port, bridged, func(w *hostrules.Writer) {
 		for _, a := range addresses {
 			f := flows{a, true}
 			w.Rule("check whether VXLAN of this peer passes the firewall behind a bridge",
-				fromBridge(), f.isVXLAN(), f.in(checked, false), f.put(checked, checkEvery), f.put(pending, pendingTime))
+				f.isVXLAN(), f.in(checked, false), f.put(checked, checkEvery), f.put(pending, pendingTime))
 		}
 	})
 	for _, d := range []struct {
 		incoming      bool
 		before, after *nftables.ChainHook
 	}{{true, nftables.ChainHookPrerouting, nftables.ChainHookInput}, {false, nftables.ChainHookOutput, nftables.ChainHookPostrouting}} {
-		before := forPort(direction(d.incoming), d.before, beforeFirewall, port, func(w *hostrules.Writer) {
+		before := forPort(direction(d.incoming), d.before, beforeFirewall, port, always, func(w *hostrules.Writer) {
 			for _, a := range addresses {
 				f := flows{a, d.incoming}
 				w.Rule("VXLAN bypasses conntrack if the firewall allows it", f.isVXLAN(), w.Jump(f.chain()))
 			}
 		})
-		after := forPort(direction(d.incoming)+"_passed", d.after, afterFirewall, port, func(w *hostrules.Writer) {
+		inCheck := pendingPeers(addresses, d.incoming)
+		after := forPort(direction(d.incoming)+"_passed", d.after, afterFirewall, port, inCheck, func(w *hostrules.Writer) {
 			for _, a := range addresses {
 				f := flows{a, d.incoming}
 				w.Rule("VXLAN of this peer passes the firewall: keep its mode",

@@ -45,12 +45,14 @@ func (b *builder) guardVXLANPort(c *Cluster, uplinks []string) {
 		}
 	}
 	inputs := []any{c.VXLANPort, nodes, uplinks}
-	filter := func(name string, hook *nftables.ChainHook, priority *nftables.ChainPriority, rules func(*nft.Rules)) {
-		b.filterSome(filterChain(clusterPart.name(name), hook, priority), "for the VXLAN port", nft.ToPort(c.VXLANPort), inputs, rules)
+	// only narrows the match of the base chain, which spares the VTEP's own datagrams a jump.
+	filter := func(name string, hook *nftables.ChainHook, priority *nftables.ChainPriority, only []expr.Any, rules func(*nft.Rules)) {
+		match := slices.Concat(nft.ToPort(c.VXLANPort), only)
+		b.filterSome(filterChain(clusterPart.name(name), hook, priority), "for the VXLAN port", match, inputs, rules)
 	}
 
 	// It precedes the conntrack trial of package hostnet, which would blame the drop on the node whose address was forged.
-	filter("prerouting", nftables.ChainHookPrerouting, behind(nftables.ChainPriorityConntrackDefrag, -1), func(r *nft.Rules) {
+	filter("prerouting", nftables.ChainHookPrerouting, behind(nftables.ChainPriorityConntrackDefrag, -1), nil, func(r *nft.Rules) {
 		for _, l := range nodes {
 			l.add(r, "VXLAN from the address of a node", nft.Source, slices.Concat(vxlan, nft.Jump(clusterPart.name("spoofed"))))
 		}
@@ -65,8 +67,8 @@ func (b *builder) guardVXLANPort(c *Cluster, uplinks []string) {
 			r.Add(why, from(device), noRouteBack, countAndDrop)
 		}
 	})
-	filter("before_snat", nftables.ChainHookPostrouting, behind(nftables.ChainPriorityNATSource, -1), func(r *nft.Rules) {
-		r.Add("VXLAN that this host forwards", vxlan, nft.Not(fromHost), nft.Jump(clusterPart.name("forwarded")))
+	filter("before_snat", nftables.ChainHookPostrouting, behind(nftables.ChainPriorityNATSource, -1), nft.Not(fromHost), func(r *nft.Rules) {
+		r.Add("VXLAN that this host forwards", vxlan, nft.Jump(clusterPart.name("forwarded")))
 	})
 	b.chain(clusterPart.name("forwarded"), inputs, func(r *nft.Rules) {
 		for _, l := range nodes {
@@ -74,10 +76,10 @@ func (b *builder) guardVXLANPort(c *Cluster, uplinks []string) {
 			l.add(r, "tag it if it is for a node", nft.Destination, setPriority(tag))
 		}
 	})
-	filter("after_snat", nftables.ChainHookPostrouting, behind(nftables.ChainPriorityNATSource, 1), func(r *nft.Rules) {
-		tagged := slices.Concat(vxlan, nft.Meta(expr.MetaKeyPRIORITY, tag...))
-		r.Add("the VXLAN port of the nodes is closed to containers", tagged, fromHost, countAndDrop)
-		r.Add("remove the tag", tagged, setPriority(make([]byte, len(tag))))
+	tagged := nft.Meta(expr.MetaKeyPRIORITY, tag...)
+	filter("after_snat", nftables.ChainHookPostrouting, behind(nftables.ChainPriorityNATSource, 1), tagged, func(r *nft.Rules) {
+		r.Add("the VXLAN port of the nodes is closed to containers", vxlan, fromHost, countAndDrop)
+		r.Add("remove the tag", vxlan, setPriority(make([]byte, len(tag))))
 	})
 }
 
