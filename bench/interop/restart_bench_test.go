@@ -25,7 +25,7 @@ import (
 	"github.com/overlayd/overlayd/bench/load"
 	lab "github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/controlplane/api"
-	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
@@ -183,7 +183,11 @@ const measuredMetrics = "127.0.0.1:9789" // in the host's own namespace
 func costCluster(b *testing.B, n int, config ...string) []*measured {
 	linktest.Root(b)
 	linktest.Lock(b)
-	l, err := lab.Up(b.Context(), scenario(lab.IPv4, make([]lab.Kind, n)...), lab.Options{})
+	outer := lab.IPv4
+	if n > 3 { // a scenario has only three IPv4 subnets
+		outer = lab.IPv6
+	}
+	l, err := lab.Up(b.Context(), scenario(outer, make([]lab.Kind, n)...), lab.Options{})
 	linktest.Must(b, err)
 	b.Cleanup(func() { linktest.Must(b, l.Close()) })
 	var all []*measured
