@@ -67,7 +67,8 @@ func (b *builder) guardVXLANPort(c *Cluster, uplinks []string) {
 			r.Add(why, from(device), noRouteBack, countAndDrop)
 		}
 	})
-	filter("before_snat", nftables.ChainHookPostrouting, behind(nftables.ChainPriorityNATSource, -1), nft.Not(fromHost), func(r *nft.Rules) {
+	forwarded := nft.Not(fromHost)
+	filter("before_snat", nftables.ChainHookPostrouting, behind(nftables.ChainPriorityNATSource, -1), forwarded, func(r *nft.Rules) {
 		r.Add("VXLAN that this host forwards", vxlan, nft.Jump(clusterPart.name("forwarded")))
 	})
 	b.chain(clusterPart.name("forwarded"), inputs, func(r *nft.Rules) {
