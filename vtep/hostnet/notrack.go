@@ -165,7 +165,7 @@ func others(vnis []uint32) hostrules.Part {
 }
 
 // forPort returns a base chain and the chain with its rules. Every packet of the host passes the base chain, so each of its rules
-// begins with the port. It has one for each of the cases, which spare most of the VTEP's datagrams the two jumps.
+// begins with the port. A packet jumps to the second chain only if it also matches one of the cases.
 func forPort(
 	name string,
 	hook *nftables.ChainHook,

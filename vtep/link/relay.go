@@ -124,7 +124,7 @@ func (s *Sandbox) newRelay(r *Relay, alias string) error {
 }
 
 // segmentBatches makes the kernel segment the UDP GSO batches that a program sends from a device. gso_max_segs alone is not enough:
-// on Linux 6.12, a batch from a tun or virtio device has a segment count of 0 when the kernel checks that limit.
+// on Linux 6.12, a batch from a tun device has a segment count of 0 when the kernel checks that limit.
 func segmentBatches(device string) error {
 	return change(device, "turn its segmentation offload off", func(l netlink.Link) error {
 		return errors.Join(netlink.LinkSetGSOMaxSegs(l, 1), offload.SegmentUDP(device))

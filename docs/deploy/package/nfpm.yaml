@@ -60,7 +60,7 @@ scripts:
   preremove: docs/deploy/package/preremove.sh
   postremove: docs/deploy/package/postremove.sh
 rpm:
-  compression: gzip:6 # as for the .deb; the default of 9 is several times slower
+  compression: gzip:6 # as for the .deb; the default of 9 is slower
 overrides:
   deb:
     recommends: [iproute2]

@@ -45,7 +45,7 @@ func (b *builder) guardVXLANPort(c *Cluster, uplinks []string) {
 		}
 	}
 	inputs := []any{c.VXLANPort, nodes, uplinks}
-	// only narrows the match of the base chain, which spares the VTEP's own datagrams a jump.
+	// The argument only is a second match for the base chain. It saves a jump for the VTEP's own datagrams.
 	filter := func(name string, hook *nftables.ChainHook, priority *nftables.ChainPriority, only []expr.Any, rules func(*nft.Rules)) {
 		match := slices.Concat(nft.ToPort(c.VXLANPort), only)
 		b.filterSome(filterChain(clusterPart.name(name), hook, priority), "for the VXLAN port", match, inputs, rules)
