@@ -278,6 +278,42 @@ func TestLife(t *testing.T) {
 	d.nothingLeft()
 }
 
+// scriptedTunnel is a fakeTunnel whose Run is given by the test.
+type scriptedTunnel struct {
+	*fakeTunnel
+	run func(context.Context) error
+}
+
+func (s scriptedTunnel) Run(ctx context.Context) error { return s.run(ctx) }
+
+// The API stops first. The parts that stop later still need the socket's directory, even if it is empty.
+func TestSocketDirectoryOutlivesAPI(t *testing.T) {
+	d := newInstance(t)
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	defer stop()
+	stopAndSave := func(forwarding context.Context) error {
+		// Without the history the directory is as in a daemon that has just started.
+		for {
+			err := os.Remove(d.socket + ".history")
+			if err == nil {
+				break
+			}
+			if ctx.Err() != nil {
+				return err
+			}
+			time.Sleep(time.Millisecond)
+		}
+		stop()
+		<-forwarding.Done()
+		return os.WriteFile(d.socket+".paths.json", nil, 0o600)
+	}
+	code, _ := d.run(ctx, func(vtep.Config) (tunnel, error) { return scriptedTunnel{d.tun, stopAndSave}, nil })
+	if code != exitOK {
+		t.Errorf("exit code %d: %s", code, d.log())
+	}
+	d.nothingLeft()
+}
+
 func TestRunFails(t *testing.T) {
 	for want, err := range map[string]error{
 		"overlayd: read from blue0: file descriptor in bad state\n": errors.New("read from blue0: file descriptor in bad state"),

@@ -141,6 +141,9 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 	if err != nil {
 		return failure{cfg.At("socket", err)}
 	}
+	// The API stops first, and the parts that stop later write files beside its socket.
+	removeDirectory := p.socket.KeepDirectory()
+	defer removeDirectory()
 	defer func() { err = errors.Join(err, p.socket.Close()) }()
 	if cfg.Metrics != "" {
 		p.metrics, err = metrics.Listen(cfg.Metrics)

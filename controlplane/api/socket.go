@@ -149,6 +149,18 @@ func listen(path string) (_ *Socket, err error) {
 // Path returns the socket's path.
 func (s *Socket) Path() string { return s.path }
 
+// KeepDirectory makes Close leave the socket's directory, for a caller that stores other files there. The returned function removes
+// the directory if Listen created it and it is empty. Call KeepDirectory before Server.Serve.
+func (s *Socket) KeepDirectory() (remove func()) {
+	made := s.made
+	s.made = ""
+	return func() {
+		if made != "" {
+			_ = os.Remove(made) // fails if something is left in it
+		}
+	}
+}
+
 // Close stops listening and removes the socket file, unless another process has replaced it. It also removes the
 // directory if Listen created it and it is empty. Close may be called more than once.
 func (s *Socket) Close() error {
