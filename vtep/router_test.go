@@ -186,6 +186,8 @@ func TestPublish(t *testing.T) {
 		t.Error(a.Err)
 	}
 	c.on(t, 1)(func() {
+		// The conntrack entries of the earlier flows are deleted in the background, so a new flow must not reuse their source ports.
+		linktest.Setting(t, "net/ipv4/ip_local_port_range", "61000 65535")
 		for _, protocol := range []string{"tcp", "udp"} {
 			if got := linktest.Ask(t, protocol, netip.AddrPortFrom(outside[0], 8080)); got != "" {
 				t.Errorf("%s: a port that is not published any more answers %q", protocol, got)
