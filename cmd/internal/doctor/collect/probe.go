@@ -125,23 +125,43 @@ func echo(to netip.Addr, size int) (err error) {
 	return err
 }
 
+// SYNs take the source ports above Linux's ephemeral range in turn, so that conntrack does not see two probes as one connection.
+const firstSYNPort, synPorts = 61000, 1<<16 - 61000
+
+var (
+	synOffset = rand.Uint32N(synPorts) // another process starts elsewhere
+	synsSent  atomic.Uint32
+)
+
 // syn sends a padded SYN, which works where ICMP is filtered. No connection comes of it. It needs CAP_NET_RAW.
 func syn(to netip.AddrPort, size int) error {
+	port := firstSYNPort + (synOffset+synsSent.Add(1))%synPorts
+	return synFrom(uint16(port), to, size)
+}
+
+func synFrom(port uint16, to netip.AddrPort, size int) error {
 	r, err := route.Lookup(route.Flow{Dst: to.Addr()})
 	if err != nil {
 		return err
 	}
-	const aboveEphemeral = 61000
 	t := header.TCP(make([]byte, size-ipLen(to.Addr())))
-	t.SetSrcPort(uint16(aboveEphemeral + rand.IntN(1<<16-aboveEphemeral)))
+	t.SetSrcPort(port)
 	t.SetDstPort(to.Port())
+	t.SetSeq(rand.Uint32())
 	t.SetDataOffset(header.TCPMinLen)
 	t.SetFlags(header.TCPSyn)
 	pseudo := slices.Concat(r.Src.AsSlice(), to.Addr().AsSlice(), nft.U16(unix.IPPROTO_TCP), nft.U16(uint16(len(t))))
 	t.SetChecksum(^checksum.Fold(checksum.Sum(append(pseudo, t...), 0)))
-	return exchange(unix.SOCK_RAW, unix.IPPROTO_TCP, netip.AddrPortFrom(to.Addr(), 0), t, func(a []byte) bool {
-		return header.TCP(a).SrcPort() == t.DstPort() && header.TCP(a).DstPort() == t.SrcPort()
-	})
+	return exchange(unix.SOCK_RAW, unix.IPPROTO_TCP, netip.AddrPortFrom(to.Addr(), 0), t, func(a []byte) bool { return acknowledges(a, t) })
+}
+
+// acknowledges reports whether a segment answers a SYN. The ports do not prove that, because a raw socket reserves none.
+// A SYN-ACK acknowledges the SYN flag, and a reset acknowledges the padding too.
+func acknowledges(segment, sent header.TCP) bool {
+	samePorts := segment.SrcPort() == sent.DstPort() && segment.DstPort() == sent.SrcPort()
+	padding := uint32(len(sent) - header.TCPMinLen)
+	acknowledged := segment.Ack() - sent.Seq()
+	return samePorts && acknowledged >= 1 && acknowledged <= 1+padding
 }
 
 // closedPort needs no privilege.
