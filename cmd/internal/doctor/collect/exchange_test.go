@@ -2,6 +2,7 @@ package collect
 
 import (
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"os"
@@ -114,6 +115,22 @@ func defaultRoutes(t *testing.T) {
 		_, all, err := net.ParseCIDR(text)
 		linktest.Must(t, err)
 		linktest.Must(t, netlink.RouteAdd(&netlink.Route{Dst: all, LinkIndex: linktest.Device(t, "eth0").Attrs().Index}))
+	}
+}
+
+// The router's errors about the large probes of a round arrive before the host's answers to the small ones.
+//
+//test:stock
+func TestSearchThroughReportingRouter(t *testing.T) {
+	for _, to := range farAddresses {
+		for _, m := range []method{methods(0)[0], methods(openTCPPort)[1], methods(closedTCPPort)[1]} {
+			t.Run(fmt.Sprint(to, " ", m.name), func(t *testing.T) {
+				got := newNarrowPath(t, narrowMTU).fromNear(m).search(t.Context(), to, wideMTU, true)
+				if got.Size != narrowMTU || !got.Reported {
+					t.Errorf("got %+v, want %d bytes that the router reports", got, narrowMTU)
+				}
+			})
+		}
 	}
 }
 

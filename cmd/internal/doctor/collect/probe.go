@@ -2,7 +2,6 @@ package collect
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -30,7 +29,6 @@ const (
 	smallest = 128 // bytes of a probe with its IP header
 	// fewSearches is how many searches may be wide at once. Each probe in flight takes a thread.
 	fewSearches = 4
-	probeWait   = 600 * time.Millisecond
 )
 
 // A method sends one packet that may not be fragmented, and returns nil if the host answers it. EMSGSIZE means that a router
@@ -62,48 +60,6 @@ func ipLen(a netip.Addr) int {
 		return header.IPv4MinLen
 	}
 	return header.IPv6Len
-}
-
-// exchange sends a payload from a new socket, and waits for a packet that isAnswer accepts. It ignores the kernel's path MTU.
-func exchange(kind, protocol int, to netip.AddrPort, payload []byte, isAnswer func([]byte) bool) error {
-	family, level, discover, report := unix.AF_INET6, unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER, unix.IPV6_RECVERR
-	var address unix.Sockaddr = &unix.SockaddrInet6{Addr: to.Addr().As16(), Port: int(to.Port())}
-	if to.Addr().Is4() {
-		family, level, discover, report = unix.AF_INET, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_RECVERR
-		address = &unix.SockaddrInet4{Addr: to.Addr().As4(), Port: int(to.Port())}
-	}
-	fd, err := unix.Socket(family, kind|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, protocol)
-	if err != nil {
-		return err
-	}
-	defer unix.Close(fd)
-	err = cmp.Or(
-		unix.SetsockoptInt(fd, level, discover, unix.IP_PMTUDISC_PROBE),
-		unix.SetsockoptInt(fd, level, report, 1),
-		unix.Connect(fd, address),
-	)
-	if err != nil {
-		return err
-	}
-	if _, err := unix.Write(fd, payload); err != nil {
-		return err
-	}
-	for buf, end := make([]byte, smallest), time.Now().Add(probeWait); time.Now().Before(end); {
-		timeout := max(0, int(time.Until(end).Milliseconds())) + 1
-		_, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, timeout) // Read has the result
-		n, err := unix.Read(fd, buf)
-		if err != nil && err != unix.EAGAIN {
-			return err
-		}
-		start := 0
-		if kind == unix.SOCK_RAW && family == unix.AF_INET {
-			start = 4 * int(buf[0]&0xf)
-		}
-		if n >= start+header.TCPMinLen && isAnswer(buf[start:n]) {
-			return nil
-		}
-	}
-	return os.ErrDeadlineExceeded
 }
 
 // echo needs CAP_NET_RAW, or a group in net.ipv4.ping_group_range.
