@@ -151,3 +151,25 @@ func TestLostSYNIgnoresAnswerToAnother(t *testing.T) {
 		}
 	}
 }
+
+func TestLostProbeIgnoresErrorAboutAnother(t *testing.T) {
+	const routerMTU = narrowMTU + 1
+	for _, to := range farAddresses {
+		for _, m := range methods(closedTCPPort)[:2] {
+			path := newNarrowPath(t, routerMTU)
+			probe := path.fromNear(m)
+			lost := make(chan error, 1)
+			go func() { lost <- probe.send(to, routerMTU) }()
+			linktest.Await(t, "loss of the first probe", func() bool { return len(path.dropped) > 0 })
+
+			err := probe.try(to, wideMTU)
+			if !errors.Is(err, unix.EMSGSIZE) {
+				t.Errorf("%v, %s: the reported probe has the result %v, want EMSGSIZE", to, m.name, err)
+			}
+			err = <-lost
+			if !errors.Is(err, os.ErrDeadlineExceeded) {
+				t.Errorf("%v, %s: the lost probe has the result %v, want a timeout", to, m.name, err)
+			}
+		}
+	}
+}

@@ -27,6 +27,8 @@ import (
 
 const (
 	smallest = 128 // bytes of a probe with its IP header
+	// leastSearched is the smallest size that pathmtu.Largest tries.
+	leastSearched = 576
 	// fewSearches is how many searches may be wide at once. Each probe in flight takes a thread.
 	fewSearches = 4
 )
@@ -184,15 +186,35 @@ func (m method) search(ctx context.Context, to netip.Addr, limit int, wide bool)
 	if passes(limit) {
 		return facts.Measured{Size: limit, Method: m.name}
 	}
-	round := together
+	largest := largestTogether
 	if m.slow || !wide {
-		round = inTurn
+		largest = largestInTurn
 	}
-	size := pathmtu.Largest(limit-1, func(sizes []int) int { return round(sizes, passes) })
+	size := largest(limit-1, passes)
 	if ctx.Err() != nil { // the sizes that were not tried look like losses
 		return facts.Measured{}
 	}
 	return facts.Measured{Size: max(size, smallest), Method: m.name, Reported: reported.Load()}
+}
+
+// largestTogether returns the largest size up to limit that passes, or 0. A rate limit or a busy host can lose the probes of a burst
+// although they fit. So the result counts only if the next size is also lost when it is sent alone.
+func largestTogether(limit int, passes func(size int) bool) int {
+	found := pathmtu.Largest(limit, func(sizes []int) int { return together(sizes, passes) })
+	next := max(found+1, leastSearched)
+	if next > limit {
+		return found
+	}
+	passesAlone := passes(next)
+	if !passesAlone {
+		return found
+	}
+	return largestInTurn(limit, func(size int) bool { return size <= next || passes(size) })
+}
+
+// largestInTurn is largestTogether with one probe at a time.
+func largestInTurn(limit int, passes func(size int) bool) int {
+	return pathmtu.Largest(limit, func(sizes []int) int { return inTurn(sizes, passes) })
 }
 
 // together returns the largest of some ascending sizes that passes, or 0.

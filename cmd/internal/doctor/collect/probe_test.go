@@ -3,9 +3,13 @@ package collect
 import (
 	"context"
 	"net/netip"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/virtualtest"
 )
 
 func TestInterruptedSearchHasNoResult(t *testing.T) {
@@ -27,6 +31,28 @@ func TestInterruptedSearchHasNoResult(t *testing.T) {
 		}}
 		if got := path.search(ctx, netip.MustParseAddr("192.0.2.2"), 1500, false).Size; got != c.want {
 			t.Errorf("interrupted: %v; the size is %d, want %d", c.interrupt, got, c.want)
+		}
+	}
+}
+
+func TestLossesOfBurstAreNoMTU(t *testing.T) {
+	const limit = 1499
+	for _, pathMTU := range []int{0, leastSearched, 1280, 1437, limit} {
+		for _, burst := range []int32{1, 15, 100} {
+			virtualtest.Run(t, func(t *testing.T) {
+				var inFlight atomic.Int32
+				got := largestTogether(limit, func(size int) bool {
+					inFlight.Add(1)
+					defer inFlight.Add(-1)
+					time.Sleep(time.Millisecond)
+					overloaded := inFlight.Load() > burst
+					time.Sleep(time.Millisecond)
+					return size <= pathMTU && !overloaded
+				})
+				if got != pathMTU {
+					t.Errorf("the path carries %d probes at once: the size is %d, want %d", burst, got, pathMTU)
+				}
+			})
 		}
 	}
 }
