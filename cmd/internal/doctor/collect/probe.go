@@ -172,6 +172,18 @@ func answered(ctx context.Context, to netip.AddrPort) *method {
 // search finds the largest packet up to limit that reaches a host which answers small probes. A lost probe takes a timeout, so a wide
 // search sends the probes of a round together. The result is zero if ctx ends first.
 func (m method) search(ctx context.Context, to netip.Addr, limit int, wide bool) facts.Measured {
+	if ctx.Err() != nil {
+		return facts.Measured{}
+	}
+	err := m.try(to, limit)
+	if err == nil {
+		return facts.Measured{Size: limit, Method: m.name}
+	}
+	return m.searchAfterLoss(ctx, to, limit, wide)
+}
+
+// searchAfterLoss is search for a path that has lost a probe of limit bytes. That may have been chance, so the result can still be limit.
+func (m method) searchAfterLoss(ctx context.Context, to netip.Addr, limit int, wide bool) facts.Measured {
 	var reported atomic.Bool
 	passes := func(size int) bool {
 		if ctx.Err() != nil {
@@ -183,14 +195,11 @@ func (m method) search(ctx context.Context, to netip.Addr, limit int, wide bool)
 		}
 		return err == nil
 	}
-	if passes(limit) {
-		return facts.Measured{Size: limit, Method: m.name}
-	}
 	largest := largestTogether
 	if m.slow || !wide {
 		largest = largestInTurn
 	}
-	size := largest(limit-1, passes)
+	size := largest(limit, passes)
 	if ctx.Err() != nil { // the sizes that were not tried look like losses
 		return facts.Measured{}
 	}

@@ -35,6 +35,23 @@ func TestInterruptedSearchHasNoResult(t *testing.T) {
 	}
 }
 
+func TestOneLossAtTheLimitIsNoMTU(t *testing.T) {
+	for _, wide := range []bool{false, true} {
+		var sent atomic.Int32
+		path := method{send: func(netip.Addr, int) error {
+			first := sent.Add(1) == 1
+			if first {
+				return unix.EMSGSIZE
+			}
+			return nil
+		}}
+		got := path.search(t.Context(), netip.MustParseAddr("192.0.2.2"), 1500, wide)
+		if got.Size != 1500 {
+			t.Errorf("wide: %v; the size is %d, want 1500", wide, got.Size)
+		}
+	}
+}
+
 func TestLossesOfBurstAreNoMTU(t *testing.T) {
 	const limit = 1499
 	for _, pathMTU := range []int{0, leastSearched, 1280, 1437, limit} {

@@ -130,7 +130,7 @@ func pingRemote(ctx context.Context, to netip.Addr, r *facts.Remote, searches *a
 	if count > fewSearches {
 		return
 	}
-	measured := ping.search(ctx, to, r.Route.MTU, true)
+	measured := ping.searchAfterLoss(ctx, to, r.Route.MTU, true)
 	if measured.Size < r.Route.MTU {
 		r.Carries = measured
 	}

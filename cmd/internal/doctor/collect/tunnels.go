@@ -94,11 +94,12 @@ func (c Crossing) Narrower(ctx context.Context, pathMTU int) facts.Measured {
 	}
 	ping, full := c.ping(), c.Tunnel.Full(pathMTU)
 	found := ping.search(ctx, target, full, true)
-	if found.Size == full || ctx.Err() != nil {
+	if found.Size == full || found.Size < leastSearched || ctx.Err() != nil {
 		return facts.Measured{}
 	}
 	// A target that stops during the search looks like a narrow path too.
-	if ping.try(target, found.Size+1) == nil || ping.try(target, found.Size) != nil {
+	err := ping.try(target, found.Size)
+	if err != nil {
 		return facts.Measured{}
 	}
 	found.Size += c.Tunnel.Overhead()
