@@ -185,8 +185,10 @@ func TestClusterContainers(t *testing.T) {
 		index := indexOf(t, web, "eth0")
 		boss.ctl("restore", backup)
 		settled(t, "the container to have its endpoint again", func() (bool, string) {
-			e := boss.ends()
-			return e["web"].Id != "" && m.ends()["old"].Status == "detached", fmt.Sprint(e)
+			stored, local := boss.ends(), m.ends()
+			// The endpoint is pending between its lease and its confirmation.
+			confirmed := stored["web"].Status == "attached" && local["web"].Status == "attached" && local["web"].Id == stored["web"].Id
+			return confirmed && local["old"].Status == "detached", fmt.Sprint(stored, local)
 		})
 		same("a backup was restored that does not have it")
 		if now := indexOf(t, web, "eth0"); now != index {
