@@ -179,12 +179,14 @@ func (m method) search(ctx context.Context, to netip.Addr, limit int, wide bool)
 	if err == nil {
 		return facts.Measured{Size: limit, Method: m.name}
 	}
-	return m.searchAfterLoss(ctx, to, limit, wide)
+	return m.searchAfterLoss(ctx, to, limit, wide, err)
 }
 
 // searchAfterLoss is search for a path that has lost a probe of limit bytes. That may have been chance, so the result can still be limit.
-func (m method) searchAfterLoss(ctx context.Context, to netip.Addr, limit int, wide bool) facts.Measured {
+// loss is the error of that probe.
+func (m method) searchAfterLoss(ctx context.Context, to netip.Addr, limit int, wide bool, loss error) facts.Measured {
 	var reported atomic.Bool
+	reported.Store(errors.Is(loss, unix.EMSGSIZE)) // a router may limit its ICMP rate, and report no later probe
 	passes := func(size int) bool {
 		if ctx.Err() != nil {
 			return false

@@ -3,6 +3,7 @@ package collect
 import (
 	"context"
 	"net/netip"
+	"os"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -52,6 +53,29 @@ func TestOneLossAtTheLimitIsNoMTU(t *testing.T) {
 	}
 }
 
+// A router that limits its ICMP rate may report only the first probe.
+func TestFirstReportCounts(t *testing.T) {
+	const pathMTU = 1437
+	virtualtest.Run(t, func(t *testing.T) {
+		var tooBig atomic.Int32
+		path := method{send: func(_ netip.Addr, size int) error {
+			if size <= pathMTU {
+				return nil
+			}
+			first := tooBig.Add(1) == 1
+			if first {
+				return unix.EMSGSIZE
+			}
+			return os.ErrDeadlineExceeded
+		}}
+		got := path.search(t.Context(), netip.MustParseAddr("192.0.2.2"), 1500, true)
+		if got.Size != pathMTU || !got.Reported {
+			t.Errorf("got %+v, want %d bytes that the router reports", got, pathMTU)
+		}
+	})
+}
+
+// The sleeps are a probe's round trip in virtual time. Halfway, all probes of a round are in flight.
 func TestLossesOfBurstAreNoMTU(t *testing.T) {
 	const limit = 1499
 	for _, pathMTU := range []int{0, leastSearched, 1280, 1437, limit} {

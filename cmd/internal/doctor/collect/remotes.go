@@ -123,14 +123,15 @@ func pingRemote(ctx context.Context, to netip.Addr, r *facts.Remote, searches *a
 	if !r.Answers {
 		return
 	}
-	if err := ping.try(to, r.Route.MTU); err == nil {
+	err := ping.try(to, r.Route.MTU)
+	if err == nil {
 		return
 	}
 	count := searches.Add(1)
 	if count > fewSearches {
 		return
 	}
-	measured := ping.searchAfterLoss(ctx, to, r.Route.MTU, true)
+	measured := ping.searchAfterLoss(ctx, to, r.Route.MTU, true, err)
 	if measured.Size < r.Route.MTU {
 		r.Carries = measured
 	}
