@@ -83,7 +83,9 @@ func removals(old Cluster, s *state, how origin) map[string]Removal {
 			removed[id] = r
 		}
 	}
-	if how != byCommands { // the state may just be older than a node
+	// A restore into a running cluster keeps its nodes. After a rollback, or on a new host, the state may just be older than a node.
+	keepsNodes := how == byCommands || how == byRestore && !hasNewManager(old, s)
+	if !keepsNodes {
 		return removed
 	}
 	for id, n := range old.Nodes {

@@ -234,6 +234,21 @@ func TestNodeThatIsAddedAgain(t *testing.T) {
 	}
 }
 
+func TestRemovalThatArrivesWithARestore(t *testing.T) {
+	for leader, staysOut := range map[string]bool{"first": true, "new": false} {
+		keeper := Open(Config{})
+		keeper.Admit(self, allOpen().update())
+		restored := allOpen().with(member, false)
+		restored.leader = leader
+		u := restored.update()
+		u.Restored = true
+		keeper.Admit(self, u)
+		if got := len(keeper.Record().Removed) > 0; got != staysOut {
+			t.Errorf("after a restore on the manager %q, the missing node counts as removed: %t", leader, got)
+		}
+	}
+}
+
 // The updates of a running daemon have only what has changed, so the end of a hold must bring the managers' records back.
 func TestHoldEndsInALaterUpdate(t *testing.T) {
 	keeper, view := Open(Config{}), newState()
