@@ -50,6 +50,12 @@ type Config struct {
 	// MinSum returns the sum that the replica had at that index, or 0. It lets the managers detect that they have lost changes which the
 	// node knew. It may be nil.
 	MinSum func(nodeID string) uint64
+	// Forks recognises a stored replica of a history that the managers have left. The node treats it like one below MinIndex. Forks
+	// learns the position of each replica that is saved. It may be nil.
+	Forks interface {
+		ReplicaSaved(index, sum uint64)
+		IsAbandoned(nodeID string, index, sum uint64) bool
+	}
 
 	// RetiredTokens remembers the join tokens that were rotated, apart from the cluster's state. A manager refuses them even if an older
 	// disk brings them back. It may be nil.

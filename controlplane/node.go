@@ -69,6 +69,9 @@ func New(cfg Config) (*Node, error) {
 		return nil, err
 	}
 	n := &Node{cfg: cfg, log: cfg.Log, replica: replica.New(cfg.replicaFile()), begin: make(chan *attempt)}
+	if cfg.Forks != nil {
+		n.replica.Saved = cfg.Forks.ReplicaSaved
+	}
 	if err := cfg.writable(); err != nil {
 		n.log.Warn("cannot use the data directory; this host can neither create nor join a cluster", "error", err)
 	}
@@ -98,19 +101,31 @@ func New(cfg Config) (*Node, error) {
 		// The file is only a cache of the managers' state.
 		n.log.Warn("cannot load the replica of the state; fetching it again", "error", err)
 	}
-	if cfg.MinIndex != nil {
-		saved, needed := n.Tables().Index(), cfg.MinIndex(l.NodeID)
-		var sum uint64
-		if cfg.MinSum != nil {
-			sum = cfg.MinSum(l.NodeID)
-		}
-		if n.replica.Require(needed, sum) {
-			n.log.Warn("the saved replica is older than this host's protections; keeping them until a manager answers",
-				"index", saved, "needed", needed)
-		}
-	}
+	n.checkReplica(l.NodeID)
 	n.member.Store(newMember(n, l, creds))
 	return n, nil
+}
+
+// checkReplica discards a stored replica that would undo the host's protections.
+func (n *Node) checkReplica(nodeID string) {
+	if n.cfg.MinIndex == nil {
+		return
+	}
+	saved, savedSum := n.Tables().Position()
+	if n.cfg.Forks != nil && n.cfg.Forks.IsAbandoned(nodeID, saved, savedSum) {
+		n.log.Warn("the saved replica has changes that the managers have lost; keeping this host's protections until a manager answers",
+			"index", saved)
+		n.Tables().Clear()
+	}
+	needed := n.cfg.MinIndex(nodeID)
+	var sum uint64
+	if n.cfg.MinSum != nil {
+		sum = n.cfg.MinSum(nodeID)
+	}
+	if n.replica.Require(needed, sum) {
+		n.log.Warn("the saved replica is older than this host's protections; keeping them until a manager answers",
+			"index", saved, "needed", needed)
+	}
 }
 
 // Run runs the membership, or waits for Init or Join, until ctx ends. It logs errors and retries, because forwarding

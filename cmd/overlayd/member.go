@@ -86,6 +86,7 @@ func newMember(cfg *config.Config, tun *late, log *slog.Logger) (*member, error)
 		LANs:          func() map[string][]netip.Prefix { return tun.uplinks.LANs() },
 		MinIndex:      func(node string) uint64 { return keeper.Floor(node).Index },
 		MinSum:        func(node string) uint64 { return keeper.Floor(node).Sum },
+		Forks:         keeper,
 		RetiredTokens: keeper,
 		Timing:        timing(cfg.Cluster.RaftMultiplier),
 		Log:           log,

@@ -26,7 +26,8 @@ func (a *Agent) admit(u controlplane.Update) {
 		a.Policies.noteRollback()
 	}
 	mustSave := v.durable || v.withdraws == pastReboot
-	if mustSave && a.vtep != nil { // the first update comes from the disk
+	isNew := a.vtep != nil || u.Forked // the first update comes from the disk
+	if mustSave && isNew {
 		a.Health.Set(replicaCheck, "", a.cp.SaveReplica())
 	}
 	if v.self == "" || v.index == 0 || k.Blind() {

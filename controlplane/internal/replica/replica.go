@@ -20,6 +20,8 @@ import (
 type Replica struct {
 	Tables *state.Replica // for reading; watchers miss a change that does not go through the hub
 	hub
+	// Saved is called when the file has the replica at a position, or a newer one. It may be nil. Set it before the first Save.
+	Saved func(index, sum uint64)
 
 	file      string
 	saveMu    sync.Mutex    // serialises writing and removing the file
@@ -94,7 +96,21 @@ func (r *Replica) Save(wait bool) error {
 	r.saveMu.Lock()
 	defer r.saveMu.Unlock()
 	at := r.Digest() // read first: the file may be newer than this, never older
-	if at.Index == 0 || at == r.synced {
+	if at.Index == 0 {
+		return nil
+	}
+	if err := r.write(at, wait); err != nil {
+		return err
+	}
+	if r.Saved != nil {
+		r.Saved(at.Index, at.Sum)
+	}
+	return nil
+}
+
+// write replaces the file, unless it has the given digest already. r.saveMu is held.
+func (r *Replica) write(at gossip.Digest, wait bool) error {
+	if at == r.synced {
 		return nil
 	}
 	write := durable.WriteSoon

@@ -105,7 +105,8 @@ func (k *Keeper) Admit(self string, u controlplane.Update) controlplane.Update {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.follow(self)
-	how := originOf(u, k.state.index)
+	reached := k.state.index
+	how := originOf(u, reached)
 	changed := k.state.apply(self, u)
 	if self == "" || u.Index == 0 || k.blind {
 		k.disputes, k.overruled, k.lagging = disputes{}, nil, true
@@ -113,6 +114,9 @@ func (k *Keeper) Admit(self string, u controlplane.Update) controlplane.Update {
 	}
 	if !changed && !k.lagging && how == byCommands {
 		return u
+	}
+	if how != byCommands {
+		k.noteFork(reached)
 	}
 	k.adopt(decide(k.record.Cluster, k.state, how), how)
 	k.lagging = u.Index < k.record.Index
@@ -123,11 +127,12 @@ func (k *Keeper) Admit(self string, u controlplane.Update) controlplane.Update {
 	return u
 }
 
-// AdmitReplica is Admit for the replica that a start has read from the disk. It ignores one that is older than the floor.
+// AdmitReplica is Admit for the replica that a start has read from the disk. It ignores one that is too old, or abandoned.
 func (k *Keeper) AdmitReplica(self string, replica Replica) {
 	u := controlplane.Update{Reset: true}
-	if replica.Index() >= k.Floor(self).Index {
-		u.Index, u.Deltas = replica.Index(), deltasOf(replica)
+	index, sum := replica.Position()
+	if index >= k.Floor(self).Index && !k.IsAbandoned(self, index, sum) {
+		u.Index, u.Deltas = index, deltasOf(replica)
 	}
 	k.Admit(self, u)
 
@@ -194,34 +199,6 @@ func (k *Keeper) Confirm() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.blind = false
-}
-
-// Floor returns the position below which the replica of a node must not be used.
-func (k *Keeper) Floor(node string) Position {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	switch {
-	case k.record.Node != node:
-		return Position{}
-	case k.files.bootFloor.Index > k.record.Floor.Index:
-		return k.files.bootFloor
-	}
-	return k.record.Floor
-}
-
-// SetFloor makes a replica the oldest that may be used. That replica should be on disk. Call Save next.
-func (k *Keeper) SetFloor(p Position) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.files.bootFloor = Position{}
-	k.change(func(r *Record) { r.Floor = p })
-}
-
-// SetBootFloor is like SetFloor, but lasts only until a reboot, and costs no write to the disk.
-func (k *Keeper) SetBootFloor(p Position) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.files.bootFloor, k.files.copyBehind = p, true
 }
 
 // DescribesKernel reports whether the Record that Open has read is known to be as new as the kernel's rules.

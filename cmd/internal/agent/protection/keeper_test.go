@@ -101,6 +101,33 @@ func TestBootFloor(t *testing.T) {
 	}
 }
 
+func TestReplicaOfAnAbandonedHistory(t *testing.T) {
+	cfg := newConfig(t)
+	k := Open(cfg)
+	k.Admit(self, allOpen().update())
+	k.Admit(self, controlplane.Update{Index: 9})
+	if k.IsAbandoned(self, 5, 1) {
+		t.Error("a replica is abandoned without a fork")
+	}
+	u := allOpen().update()
+	u.Forked = true
+	k.Admit(self, u)
+	k.ReplicaSaved(5, 2)
+	revision := k.Record().Revision
+	k.ReplicaSaved(10, 2)
+	if k.Record().Revision != revision {
+		t.Error("a replica above the abandoned indexes costs a write")
+	}
+
+	cfg.Boot = "second"
+	k = Open(cfg)
+	for p, want := range map[Position]bool{{5, 1}: true, {9, 1}: true, {5, 2}: false, {10, 2}: false, {}: false} {
+		if got := k.IsAbandoned(self, p.Index, p.Sum); got != want {
+			t.Errorf("the replica at %v is abandoned: %t", p, got)
+		}
+	}
+}
+
 func TestOnlyLeavingRemovesTheRecord(t *testing.T) {
 	cfg := newConfig(t)
 	k := Open(cfg)

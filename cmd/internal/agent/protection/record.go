@@ -19,6 +19,7 @@ type Record struct {
 	Cluster
 	// Floor is the replica after the last change that may have withdrawn a permission. An older replica must not be used.
 	Floor Position `json:"floor,omitzero"`
+	Fork  Fork     `json:"fork,omitzero"`
 
 	Endpoints map[string]Endpoint `json:"endpoints,omitempty"` // by ID; see endpoints.go
 	// Underlay is the allowed underlay, in the format of underlay.json.
@@ -33,6 +34,12 @@ type Record struct {
 type Position struct {
 	Index uint64 `json:"index"`
 	Sum   uint64 `json:"sum,omitempty,string"` // 0 = unknown
+}
+
+// Fork tells the replicas of the managers' history from those of a history that they have left. Both use the same indexes.
+type Fork struct {
+	Abandoned uint64   `json:"abandoned"`      // the highest index that this host has had of a former history
+	Saved     Position `json:"saved,omitzero"` // the last replica that it has saved since then, up to that index
 }
 
 // Cluster is the part of a Record that follows the cluster's state.

@@ -33,7 +33,7 @@ func newState() *state {
 
 // Replica is what a Keeper reads of a state.Replica.
 type Replica interface {
-	Index() uint64
+	Position() (index, sum uint64)
 	Nodes() []*statev1.Node
 	Networks() []*statev1.Network
 	Endpoints(network, node string) []*statev1.Endpoint
