@@ -14,6 +14,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/identity"
 	"github.com/overlayd/overlayd/internal/diagnosis/cause"
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 )
 
 // unknownNode stands for the ID of a node that has only its replica left.
@@ -22,15 +23,17 @@ const unknownNode = "unknown"
 // identityDir is where the control plane keeps the node's key and certificate.
 func identityDir(dataDir string) string { return filepath.Join(dataDir, "identity") }
 
-// hasLeft reports whether a data directory has no trace of a membership. Leaving a cluster deletes all of these files, and damage does
-// not. An earlier release leaves the record of protections behind.
+// hasLeft reports whether a host has no trace of a membership. Leaving a cluster deletes these files and the kernel's routes. A data
+// directory that is lost or not mounted does not. The record of protections is no such trace, because an earlier release leaves it behind.
 func hasLeft(dataDir string) bool {
 	for _, path := range []string{filepath.Join(dataDir, "node.json"), filepath.Join(dataDir, "copy.pb"), identityDir(dataDir)} {
 		if _, err := os.Lstat(path); !os.IsNotExist(err) {
 			return false
 		}
 	}
-	return true
+	// Without the right to read the routes, this process could not have written any.
+	encrypted, _ := ruleset.EncryptedSubnets()
+	return len(encrypted) == 0
 }
 
 // savedProtections returns what the files of a host say about its protections, for a process that has no membership. The Keeper writes

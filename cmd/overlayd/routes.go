@@ -50,9 +50,9 @@ var membershipCheck = &health.Check{
 	Name:    "membership_missing",
 	Loss:    true,
 	Level:   slog.LevelError,
-	Message: "the data directory has a replica but no node.json; keeping the rules of that cluster",
+	Message: "the data directory has no node.json; keeping the rules of this host's cluster",
 	Effect:  "this host is out of its cluster, and its containers do not reach other hosts",
-	Remedy:  "restore node.json and restart overlayd, or join the cluster again",
+	Remedy:  "restore the data directory and restart overlayd, join a cluster, or run `overlayctl uninstall`",
 }
 
 // clusterRules passes to the host's ruleset what it must protect even without containers: the VXLAN port and the encrypted subnets. They
@@ -65,12 +65,16 @@ type clusterRules struct {
 	mu     sync.Mutex // serializes reconcile
 	// former has the protections of a membership that is lost, or is nil.
 	former *protection.Record
+	// inherited has the encrypted subnets that only the kernel knows, because an earlier release has run since the record was written.
+	// They stay until the managers confirm the state.
+	inherited []netip.Prefix
 }
 
 // newClusterRules installs the rules. This must precede the readiness notification, after which Docker starts containers.
 func newClusterRules(rules *ruleset.Applier, cfg *config.Config, m *member, log *slog.Logger) *clusterRules {
 	r := &clusterRules{rules: rules, cfg: cfg, member: m, health: health.New(log)}
 	r.findFormer(log)
+	r.findInherited()
 	r.write(false) // the tunnel is about to open
 	return r
 }
@@ -88,8 +92,28 @@ func (r *clusterRules) findFormer(log *slog.Logger) {
 		r.former = saved
 	case saved.Index > 0:
 		r.former = saved
-		r.health.SetText(membershipCheck, "", "the data directory "+r.cfg.DataDir+" has the state of a cluster, but node.json is missing")
+		r.health.SetText(membershipCheck, "", "this host has not left its cluster, but node.json is missing in "+r.cfg.DataDir)
 	}
+}
+
+func (r *clusterRules) findInherited() {
+	record, _ := r.record()
+	inKernel, _ := ruleset.EncryptedSubnets() // write reports a kernel that refuses
+	recorded := record.EncryptedSubnets()
+	r.inherited = slices.DeleteFunc(inKernel, func(p netip.Prefix) bool { return slices.Contains(recorded, p) })
+}
+
+// endInherited waits until the record has the managers' state, and then leaves the routes to it.
+func (r *clusterRules) endInherited(ctx context.Context) {
+	m := r.member
+	isCurrent := func() bool { return m.id() != "" && m.cp.Fresh(ctx) == nil && m.agent.CatchUp(ctx) == nil }
+	if !loop.Until(ctx, noTunnelEvery, isCurrent) {
+		return
+	}
+	r.mu.Lock()
+	r.inherited = nil
+	r.mu.Unlock()
+	m.agent.Protections.Changed.Notify()
 }
 
 // Run follows the record until ctx ends, and leaves the rules in place.
@@ -98,7 +122,12 @@ func (r *clusterRules) Run(ctx context.Context) error {
 	if r.member != nil {
 		changed = r.member.agent.Protections.Changed
 	}
+	var confirming sync.WaitGroup
+	if r.member != nil && len(r.inherited) > 0 {
+		confirming.Go(func() { r.endInherited(ctx) })
+	}
 	loop.Run(ctx, changed, r.reconcile)
+	confirming.Wait()
 	r.reconcile() // the node may have left just now
 	return nil
 }
@@ -141,7 +170,10 @@ func (r *clusterRules) write(unfiltered bool) time.Duration {
 	if !known {
 		return loop.Idle // the kernel keeps its rules
 	}
-	c := clusterOf(r.cfg, record)
+	if record.Index == 0 { // the host is in no cluster
+		r.inherited = nil
+	}
+	c := clusterOf(r.cfg, record, r.inherited)
 	c.Unfiltered = unfiltered
 	rules, routes := r.rules.SetCluster(c)
 	if routes != nil {
@@ -171,9 +203,11 @@ func (r *clusterRules) findings() []*overlaydv1.Finding {
 	return api.FindingsOf(r.health.Problems())
 }
 
-// clusterOf returns what the host protects.
-func clusterOf(cfg *config.Config, record *protection.Record) ruleset.Cluster {
-	c := ruleset.Cluster{VXLANPort: uint16(cfg.Underlay.Port), Encrypted: record.EncryptedSubnets()}
+// clusterOf returns what the host protects. inherited has further encrypted subnets.
+func clusterOf(cfg *config.Config, record *protection.Record, inherited []netip.Prefix) ruleset.Cluster {
+	encrypted := slices.Concat(record.EncryptedSubnets(), inherited)
+	slices.SortFunc(encrypted, netip.Prefix.Compare)
+	c := ruleset.Cluster{VXLANPort: uint16(cfg.Underlay.Port), Encrypted: slices.Compact(encrypted)}
 	for _, n := range cfg.VTEP(nil).Networks {
 		c.Nodes = append(c.Nodes, n.Peers...)
 	}
@@ -197,7 +231,8 @@ func installRoutes(cfg *config.Config, log *slog.Logger) error {
 		return err
 	}
 	record := keeper.Record()
-	cluster := clusterOf(cfg, record)
+	inKernel, _ := ruleset.EncryptedSubnets() // only a daemon can learn that one is free again
+	cluster := clusterOf(cfg, record, inKernel)
 	protectionsAreLost := record.Node != "" && record.Index == 0 && keeper.DescribesKernel()
 	if len(cluster.Nodes) == 0 || protectionsAreLost {
 		return nil

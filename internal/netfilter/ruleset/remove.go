@@ -2,10 +2,7 @@ package ruleset
 
 import (
 	"errors"
-	"net/netip"
 	"slices"
-
-	"golang.org/x/sys/unix"
 
 	lookup "github.com/overlayd/overlayd/internal/kernel/route"
 	"github.com/overlayd/overlayd/internal/netfilter/nft"
@@ -34,14 +31,7 @@ func RemoveRoutes() error {
 	if err != nil {
 		return err
 	}
-	var subnets, except []netip.Prefix
-	for _, r := range have.routes {
-		if r.table == encryptedTable && r.kind == unix.RTN_THROW {
-			except = append(except, r.dst)
-		} else if r.table == encryptedTable {
-			subnets = append(subnets, r.dst)
-		}
-	}
+	subnets, except := have.encrypted()
 	for _, r := range main {
 		// A specific route of the host into an encrypted subnet keeps working, as it did under the routing rules.
 		dst := lookup.Destination(&r)

@@ -140,6 +140,28 @@ func (o *routing) blocks(n *Routed) {
 	}
 }
 
+// EncryptedSubnets returns the subnets that the kernel keeps off the default route now.
+func EncryptedSubnets() ([]netip.Prefix, error) {
+	have, _, err := readRouting(true)
+	if err != nil {
+		return nil, err
+	}
+	subnets, _ := have.encrypted()
+	return subnets, nil
+}
+
+// encrypted returns what closeEncrypted has added.
+func (o *routing) encrypted() (subnets, except []netip.Prefix) {
+	for _, r := range o.routes {
+		if r.table == encryptedTable && r.kind == unix.RTN_THROW {
+			except = append(except, r.dst)
+		} else if r.table == encryptedTable {
+			subnets = append(subnets, r.dst)
+		}
+	}
+	return subnets, except
+}
+
 // closeEncrypted keeps packets for encrypted subnets off the default route. The host has a route into a network only while it has an
 // interface there.
 func (o *routing) closeEncrypted(c *Cluster) {
