@@ -32,7 +32,7 @@ func (e enforcer) Apply(ctx context.Context) ([]*overlaydv1.Finding, error) {
 		ofVTEP = v.Problems()
 	}
 	problems := api.FindingsOf(slices.Concat(m.agent.Health.Problems(), ofVTEP))
-	return slices.Concat(problems, m.routes.findings(), e.tun.uplinks.Findings()), nil
+	return slices.Concat(problems, m.agent.Protections.Findings(), m.routes.findings(), e.tun.uplinks.Findings()), nil
 }
 
 func (e enforcer) LabelsShared() bool { return e.member.agent.Policies.Shared() }

@@ -18,6 +18,10 @@ var staleRules = []string{
 	"encrypted_routes", "vxlan_port_rules", "underlay_rules", "underlay_routes",
 }
 
+// holds has the checks which say that the host overrules a part of the managers' state. A command that only repeats that state changes
+// nothing, so it ends no hold.
+var holds = []string{"policy_held", "protection_held"}
+
 // Check says whether this host's kernel enforces the state of a checkpoint. It waits a moment for that.
 func (s *Service) Check(ctx context.Context, c *peerv1.Checkpoint) *peerv1.Confirmation {
 	ctx, cancel := context.WithTimeout(ctx, checkTime)
@@ -29,9 +33,21 @@ func (s *Service) Check(ctx context.Context, c *peerv1.Checkpoint) *peerv1.Confi
 	if err != nil {
 		return &peerv1.Confirmation{Problem: "it is still writing its rules"}
 	}
-	i := slices.IndexFunc(findings, func(f *overlaydv1.Finding) bool { return slices.Contains(staleRules, f.Check) })
-	if i >= 0 {
-		return &peerv1.Confirmation{Problem: "it cannot write its rules (" + findings[i].Problem + "): run `overlayctl doctor` there"}
+	if f := firstOf(findings, staleRules); f != nil {
+		return &peerv1.Confirmation{Problem: "it cannot write its rules (" + f.Problem + "): run `overlayctl doctor` there"}
+	}
+	if f := firstOf(findings, holds); f != nil {
+		return &peerv1.Confirmation{Problem: "it keeps an earlier protection (" + f.Problem + "): " + f.Remedy}
 	}
 	return new(peerv1.Confirmation)
+}
+
+// firstOf returns the first finding of one of the checks, or nil.
+func firstOf(findings []*overlaydv1.Finding, checks []string) *overlaydv1.Finding {
+	for _, f := range findings {
+		if slices.Contains(checks, f.Check) {
+			return f
+		}
+	}
+	return nil
 }

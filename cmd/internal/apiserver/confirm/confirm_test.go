@@ -34,6 +34,7 @@ func TestCheck(t *testing.T) {
 		"an unrelated problem": {node{}, ""},
 		"an old replica":       {node{replica: errors.New("behind")}, "behind"},
 		"a slow kernel":        {node{kernel: context.DeadlineExceeded}, "still writing"},
+		"a hold":               {node{failing: "protection_held"}, "keeps an earlier protection"},
 		"a failure":            {node{failing: "policy_kernel"}, "no nftables"},
 	} {
 		got := (&Service{Cluster: c.node, Host: c.node}).Check(t.Context(), nil).Problem
