@@ -33,6 +33,10 @@ func (v *VTEP) openFastPath() {
 	})
 }
 
+// StopPredecessor makes sure that the fast path of an earlier process forwards nothing in this one's networks. Run takes them over one
+// after the other, and until then that fast path does not see any change. Their traffic takes the slow path meanwhile.
+func (v *VTEP) StopPredecessor() { v.hooks.StopPredecessor() }
+
 // addSlowPath completes the status of a network, which has its Counters.
 func (v *VTEP) addSlowPath(s *NetworkStatus, n *network) {
 	switch {

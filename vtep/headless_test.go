@@ -166,6 +166,32 @@ func TestOldTablesGiveWay(t *testing.T) {
 	}
 }
 
+// A change that must hold at once cannot wait for the takeover.
+func TestStopPredecessor(t *testing.T) {
+	c := newCluster(t)
+	c.straight(t)
+	c.settleNeighbors(t)
+	c.hosts[0].kill()
+	c.enter(t, 0)
+	h := startHost(t)
+	h.must(request{Op: "new", Config: &Config{Underlay: Underlay{Addresses: []netip.Addr{underlays["IPv4"][0]}}}})
+	n := sandboxed(0)
+	h.must(request{Op: "add", Network: &n})
+	ear := c.listen(t, 1, 9)
+	sendRaw(t, c.containers[0], word("before"))
+	heard(t, ear, "before")
+
+	h.tell("stop predecessor")
+	sendRaw(t, c.containers[0], word("after"))
+	c.enter(t, 0)
+	wire := linktest.UDP(t, netip.AddrPortFrom(underlays["IPv4"][0], 0))
+	_, err := wire.WriteToUDPAddrPort(overlaid(word("end")), netip.AddrPortFrom(underlays["IPv4"][1], header.VXLANPort))
+	linktest.Must(t, err)
+	if got := heard(t, ear, "end"); len(got) > 0 {
+		t.Errorf("the programs of the killed process have forwarded %q", got)
+	}
+}
+
 // A container that gets a new interface right after a crash is reached there, though the old programs know only the former one.
 func TestNewPortAfterACrash(t *testing.T) {
 	c := newCluster(t)

@@ -224,6 +224,8 @@ func (s *served) do(q *request, a *response) (err error) {
 		}
 	case "reconcile":
 		a.Number, err = s.v.Reconcile()
+	case "stop predecessor":
+		s.v.StopPredecessor()
 	case "next look":
 		a.Number, err = s.timeOf(q, func(n *network) int64 { return n.checked.UnixMilli() })
 	case "hook wait":

@@ -133,4 +133,5 @@ func (v *VTEP) SetScope(s *route.Scope) {
 	defer v.change.Unlock()
 	v.peers.SetScope(s)
 	v.paths.followRoutes()
+	v.hooks.StopPredecessor()
 }

@@ -29,6 +29,7 @@ func (e enforcer) Apply(ctx context.Context) ([]*overlaydv1.Finding, error) {
 	}
 	var ofVTEP []health.Problem
 	if v := e.tun.now(); v != nil {
+		v.StopPredecessor()
 		ofVTEP = v.Problems()
 	}
 	problems := api.FindingsOf(slices.Concat(m.agent.Health.Problems(), ofVTEP))

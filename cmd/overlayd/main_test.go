@@ -48,6 +48,8 @@ func (f *fakeTunnel) SetAddresses(addresses []netip.Addr) error {
 
 func (f *fakeTunnel) SetScope(*route.Scope) {}
 
+func (f *fakeTunnel) StopPredecessor() {}
+
 func (f *fakeTunnel) Run(ctx context.Context) error {
 	select {
 	case <-ctx.Done():

@@ -39,6 +39,7 @@ type tunnel interface {
 	agent.VTEP
 	SetAddresses([]netip.Addr) error
 	SetScope(*route.Scope)
+	StopPredecessor()
 	Run(context.Context) error
 	Close() error
 }

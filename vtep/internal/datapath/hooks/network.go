@@ -189,11 +189,7 @@ func (n *Network) attach() error {
 	if err == nil {
 		err = n.Tables.Enable(tables.Target{TAP: tap, Relay: relay.Outside})
 	}
-	if box == nil {
-		n.evict(n.tap.Device, true)
-	} else {
-		n.evict(relay.Name, false)
-	}
+	n.evictFromTAP()
 	if err == nil && box != nil {
 		err = n.set.attach(bpf.Hook{Device: relay.Outside}, t.Uplink)
 	}
@@ -235,6 +231,15 @@ func (n *Network) attachTAP(hook bpf.Hook, program *ebpf.Program) error {
 		}
 	}
 	return n.set.attach(hook, program)
+}
+
+// evictFromTAP calls evict for the device that belongs to the network's TAP. n.mu is held.
+func (n *Network) evictFromTAP() {
+	if n.tap.Sandbox != nil {
+		n.evict(relayPrefix+n.vni.String(), false)
+	} else if n.tap.Device != "" {
+		n.evict(n.tap.Device, true)
+	}
 }
 
 // evict stops the programs of an earlier process, whose tables are outdated from the first change on. Only this network has

@@ -79,6 +79,15 @@ func New(cfg Config) *Set {
 // Complete signals that the VTEP has all its networks, so the programs of an earlier process can be removed.
 func (s *Set) Complete() { s.complete.Store(true) }
 
+// StopPredecessor stops the programs of an earlier process in the networks that this one has not taken over yet.
+func (s *Set) StopPredecessor() {
+	for _, n := range s.all() {
+		n.mu.Lock()
+		n.evictFromTAP()
+		n.mu.Unlock()
+	}
+}
+
 // ready reports whether this process's programs have taken over all traffic from an earlier process.
 func (s *Set) ready() bool {
 	s.mu.Lock()
