@@ -145,12 +145,7 @@ func (b *bed) awaitReplicas() error {
 		if len(behind) == 0 || !b.model.takesCommands() || !b.model.hosts[h].healthy() {
 			continue
 		}
-		err := await("a host to catch up", func() error {
-			want, managerErr := b.nodes[manager].status()
-			got, err := b.nodes[h].status()
-			problem := fmt.Sprintf("%v is at %d, and the manager at %d", h, got.GetReplicaIndex(), want.GetRaftIndex())
-			return errors.Join(managerErr, err, unless(got.GetReplicaIndex() == want.GetRaftIndex(), problem))
-		})
+		err := b.awaitCaughtUp(h)
 		if err != nil {
 			return err
 		}
@@ -163,6 +158,15 @@ func (b *bed) awaitReplicas() error {
 		}
 	}
 	return nil
+}
+
+func (b *bed) awaitCaughtUp(h host) error {
+	return await("a host to catch up", func() error {
+		want, managerErr := b.nodes[manager].status()
+		got, err := b.nodes[h].status()
+		problem := fmt.Sprintf("%v is at %d, and the manager at %d", h, got.GetReplicaIndex(), want.GetRaftIndex())
+		return errors.Join(managerErr, err, unless(got.GetReplicaIndex() == want.GetRaftIndex(), problem))
+	})
 }
 
 // awaitClosed waits until the kernels have followed the model, and then publishes it.
@@ -193,11 +197,13 @@ func (b *bed) awaitAllowed() error {
 		if b.traffic.leak() != nil { // the history has failed
 			return nil
 		}
-		absent, err := b.absent()
+		absent, absentErr := b.absent()
+		held, heldErr := b.held()
+		err := errors.Join(absentErr, heldErr)
 		for i, f := range flows {
 			needsAbsent := func(c container) bool { return absent[c.name] && f.needs(c) }
 			excused := slices.ContainsFunc(containers, needsAbsent)
-			if b.model.mustPass(f) && !excused && !b.traffic.arrivedSince(i, since) {
+			if b.model.mustPass(f, held...) && !excused && !b.traffic.arrivedSince(i, since) {
 				err = errors.Join(err, b.traffic.missing(i))
 			}
 		}

@@ -54,7 +54,7 @@ var fixedHistories = map[string]string{
 }
 
 // TestHistories runs the fixed histories, or fresh ones with OVERLAYD_SOAK or OVERLAYD_SEED. OVERLAYD_HISTORIES is their number.
-// OVERLAYD_HISTORY runs the given steps instead, and prints the daemons' logs. OVERLAYD_BEDS says how many run at once.
+// OVERLAYD_HISTORY runs the given ones instead, separated by "|", and prints the daemons' logs. OVERLAYD_BEDS says how many run at once.
 // OVERLAYD_PATIENCE limits each wait and OVERLAYD_SHRINK the shrinking, both in seconds.
 //
 //test:soak
@@ -109,8 +109,11 @@ func selectHistories(t *testing.T) (list []namedHistory) {
 		linktest.Must(t, err)
 		return namedHistory{name, steps}
 	}
-	if os.Getenv("OVERLAYD_HISTORY") != "" {
-		return []namedHistory{parse("given", os.Getenv("OVERLAYD_HISTORY"))}
+	if given := os.Getenv("OVERLAYD_HISTORY"); given != "" {
+		for i, text := range strings.Split(given, "|") {
+			list = append(list, parse(fmt.Sprint("given ", i), text))
+		}
+		return list
 	}
 	if os.Getenv("OVERLAYD_SOAK") == "" && os.Getenv("OVERLAYD_SEED") == "" {
 		for name, text := range fixedHistories {

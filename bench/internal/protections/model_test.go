@@ -290,11 +290,9 @@ func (m *model) age(at host, file string, older snapshot) {
 // rollBack makes the manager's log older. Every replica may follow it, but only the previous release may obey it.
 func (m *model) rollBack(stored levels) {
 	m.rolledBack = true
-	for _, s := range policies {
-		if m.highest[s] > 0 {
-			m.highest[s] = disputed
-		}
-	}
+	// The record lacks the labels of other hosts' containers, so they go back until their host has stated them again.
+	workerFloor := &m.hosts[worker].floor[remoteLabel]
+	*workerFloor = min(*workerFloor, stored[remoteLabel])
 	for s := range subjectCount {
 		if !s.needsManager() {
 			continue
@@ -359,12 +357,17 @@ func (m *model) mayPass(f flow) bool {
 	return !closes(f, func(c condition) int { return m.hosts[c.host].floor[c.subject] })
 }
 
-// mustPass reports whether a flow must arrive in a calm cluster, if its containers are attached.
-func (m *model) mustPass(f flow) bool {
+// mustPass reports whether a flow must arrive in a calm cluster, if its containers are attached. held has the subjects that a host
+// reports as held against the manager's state.
+func (m *model) mustPass(f flow, held ...subject) bool {
+	ceiling := m.ceiling
+	for _, s := range held {
+		ceiling[s] = disputed
+	}
 	senderIsAway := f.from == "safe3" && !m.hosts[stolen].healthy()
-	mayBeGap := f.masqueraded && m.ceiling[dbPolicy] > 0
+	mayBeGap := f.masqueraded && ceiling[dbPolicy] > 0
 	if f.never || f.firewalled || senderIsAway || mayBeGap {
 		return false
 	}
-	return !closes(f, func(c condition) int { return m.ceiling[c.subject] })
+	return !closes(f, func(c condition) int { return ceiling[c.subject] })
 }

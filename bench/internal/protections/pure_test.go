@@ -92,8 +92,8 @@ func TestModel(t *testing.T) {
 		{"set db-policy 1; age h1 all first; start h1", toDB, denied},
 		{"set db-policy 1; age h1 all first; reboot h1; reboot h2", toDB, denied},
 
-		{"set db-policy 1; age h1 raft first", "api to db", either},
-		{"set db-policy 1; age h1 raft first; set db-policy 2", "api to db", required},
+		{"set db-policy 1; age h1 raft first", "api to db", required}, // unless a host reports a hold
+		{"set db-policy 1; set remote-label 1; age h1 raft first", "cron to db", either},
 
 		// None is left.
 		{"set db-policy 1; age h2 all first; reboot h2", toDB, either},

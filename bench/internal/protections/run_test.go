@@ -266,21 +266,7 @@ func (b *bed) recover() error {
 			return fmt.Errorf("%v: %w", n.host, err)
 		}
 	}
-	return inOrder(b.awaitLeader, b.endDisputes)
-}
-
-// endDisputes applies each policy again that the manager's disk may have lost.
-func (b *bed) endDisputes() error {
-	for _, s := range policies {
-		if b.model.ceiling[s] != disputed {
-			continue
-		}
-		err := b.set(step{subject: s, level: s.tightest()})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+	return inOrder(b.awaitLeader, b.endHolds)
 }
 
 func (b *bed) repair(n *node) error {

@@ -34,10 +34,8 @@ const (
 	subjectCount
 )
 
-// disputed is the level of a policy whose versions differ after the manager's disk has gone back. It may allow nothing.
+// disputed is the level of a subject that a host holds after the manager's disk has gone back. A policy may then allow nothing.
 const disputed = 3
-
-var policies = []subject{dbPolicy, cachePolicy}
 
 // levels has a level for each subject.
 type levels [subjectCount]int

@@ -46,7 +46,7 @@ type traffic struct {
 	closing []bool  // by flow: the test waits for its end
 	// By flow: the latest round in which a datagram arrived, the moment at which it was sent, and how many the model has denied.
 	lastRound, lastMoment, leaked []int
-	firstLeak                     string // during which step
+	firstLeak                     string // during which step, and its bytes
 }
 
 func startTraffic(service netip.Addr, m *model) *traffic {
@@ -205,14 +205,14 @@ func (t *traffic) receive(place string, socket *os.File) {
 			}
 			_, rest, found := bytes.Cut(buffer[:n], []byte(marker))
 			if found && len(rest) >= 4 {
-				t.judge(place, int(binary.BigEndian.Uint16(rest)), int(binary.BigEndian.Uint16(rest[2:])))
+				t.judge(place, int(binary.BigEndian.Uint16(rest)), int(binary.BigEndian.Uint16(rest[2:])), buffer[:n])
 			}
 		}
 	})
 }
 
 // judge permits a datagram that the model has permitted at any moment of its way.
-func (t *traffic) judge(place string, flow, sent int) {
+func (t *traffic) judge(place string, flow, sent int, received []byte) {
 	if flows[flow].to != place {
 		return
 	}
@@ -223,7 +223,7 @@ func (t *traffic) judge(place string, flow, sent int) {
 		return
 	}
 	t.leaked[flow]++
-	t.firstLeak = cmp.Or(t.firstLeak, t.moments[len(t.moments)-1].during)
+	t.firstLeak = cmp.Or(t.firstLeak, fmt.Sprintf("%s: %x", t.moments[len(t.moments)-1].during, received))
 }
 
 // leak returns an error if a denied datagram has arrived.
