@@ -78,10 +78,13 @@ func hasNewManager(old Cluster, s *state) bool {
 func removals(old Cluster, s *state, how origin) map[string]Removal {
 	removed := map[string]Removal{}
 	for id, r := range old.Removed {
-		addedAgain := s.nodes[id] != nil && s.nodes[id].Joined.AsTime().After(r.Joined)
-		if !addedAgain {
-			removed[id] = r
+		listed := s.nodes[id]
+		if r.Inferred && listed != nil && listed.Joined.AsTime().After(r.Joined) {
+			continue // a restore has added it again
 		}
+		// After a rollback the managers take it for a current node, so their next restore would add it again.
+		r.Inferred = r.Inferred && listed == nil
+		removed[id] = r
 	}
 	// A restore into a running cluster keeps its nodes. After a rollback, or on a new host, the state may just be older than a node.
 	keepsNodes := how == byCommands || how == byRestore && !hasNewManager(old, s)
@@ -90,7 +93,7 @@ func removals(old Cluster, s *state, how origin) map[string]Removal {
 	}
 	for id, n := range old.Nodes {
 		if s.nodes[id] == nil && id != s.self {
-			removed[id] = Removal{Joined: n.Joined, Index: s.index}
+			removed[id] = Removal{Joined: n.Joined, Index: s.index, Inferred: s.replaced}
 		}
 	}
 	forgetOldest(removed, func(r Removal) (uint64, bool) { return r.Index, true })

@@ -224,13 +224,27 @@ func TestRestoreOpensAllButRemovals(t *testing.T) {
 
 // A restore takes the nodes that have joined since the backup out of the state, and then adds them again.
 func TestNodeThatIsAddedAgain(t *testing.T) {
-	keeper := Open(Config{})
-	keeper.Admit(self, allOpen().update())
-	keeper.Admit(self, controlplane.Update{Index: 2, Deltas: []*statev1.Delta{{RemovedNode: "stolen"}}})
-	again := &statev1.Delta{Node: &statev1.Node{Id: "stolen", Joined: timestamppb.New(time.Unix(2, 0))}}
-	u := keeper.Admit(self, controlplane.Update{Index: 3, Deltas: []*statev1.Delta{again}})
-	if len(u.Deltas) != 1 || len(keeper.Record().Removed) > 0 {
-		t.Errorf("the node stays out: %v", u.Deltas)
+	gone := []*statev1.Delta{{RemovedNode: "stolen"}}
+	rollback := allOpen().update()
+	rollback.Forked = true
+	for name, c := range map[string]struct {
+		updates  []controlplane.Update
+		staysOut bool
+	}{
+		"a restore":                 {[]controlplane.Update{{Index: 2, Replaced: true, Deltas: gone}}, false},
+		"a command":                 {[]controlplane.Update{{Index: 2, Deltas: gone}}, true},
+		"a snapshot and a rollback": {[]controlplane.Update{{Index: 2, Replaced: true, Deltas: gone}, rollback}, true},
+	} {
+		keeper := Open(Config{})
+		keeper.Admit(self, allOpen().update())
+		for _, u := range c.updates {
+			keeper.Admit(self, u)
+		}
+		again := &statev1.Delta{Node: &statev1.Node{Id: "stolen", Joined: timestamppb.New(time.Unix(2, 0))}}
+		u := keeper.Admit(self, controlplane.Update{Index: 3, Deltas: []*statev1.Delta{again}})
+		if staysOut := u.Deltas[len(u.Deltas)-1].RemovedNode == "stolen"; staysOut != c.staysOut {
+			t.Errorf("after %s, the node stays out: %t", name, staysOut)
+		}
 	}
 }
 

@@ -94,8 +94,11 @@ type Node struct {
 
 // Removal is a node that was removed from the cluster.
 type Removal struct {
-	Joined time.Time `json:"joined"` // a restore adds current nodes again, which gives them a later time
-	Index  uint64    `json:"index"`  // of the first state without it
+	Joined time.Time `json:"joined"`
+	Index  uint64    `json:"index"` // of the first state without it
+	// Inferred means that a whole new state lacked the node. A restore passes through such a state before it adds the current nodes
+	// again, which gives them a later time than Joined.
+	Inferred bool `json:"inferred,omitempty"`
 }
 
 // Mesh has the restricted ports of the routing mesh. Docker's own mesh would serve them on all addresses.

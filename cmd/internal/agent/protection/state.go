@@ -14,6 +14,7 @@ import (
 type state struct {
 	self     string // ID of this node
 	index    uint64
+	replaced bool                       // the last update was a whole state, and not a list of commands
 	policies map[string]*statev1.Policy // by the subject of their Protection
 	networks map[string]*statev1.Network
 	nodes    map[string]*statev1.Node
@@ -67,7 +68,7 @@ func (s *state) apply(self string, u controlplane.Update) (changed bool) {
 	if u.Reset {
 		*s = *newState()
 	}
-	s.self, s.index = self, u.Index
+	s.self, s.index, s.replaced = self, u.Index, u.Reset || u.Replaced
 	changed = u.Reset
 	for _, d := range u.Deltas {
 		concerns := s.applyDelta(d)
