@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/overlayd/overlayd/bench/internal/hosttest"
 	"github.com/overlayd/overlayd/bench/internal/programtest"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
@@ -64,27 +65,15 @@ func selectTrials(t *testing.T) (trials []trial) {
 	if os.Getenv("OVERLAYD_SOAK") != "" {
 		seed, count = uint64(rand.Uint32()), 300
 	}
-	seed = setting(t, "OVERLAYD_SEED", seed)
+	seed = hosttest.Setting(t, "OVERLAYD_SEED", seed)
 	t.Logf("OVERLAYD_SEED=%d", seed)
 	if os.Getenv("OVERLAYD_TRIAL") != "" {
-		return []trial{draw(seed, int(setting(t, "OVERLAYD_TRIAL", 0)))}
+		return []trial{draw(seed, int(hosttest.Setting(t, "OVERLAYD_TRIAL", 0)))}
 	}
-	for number := range int(setting(t, "OVERLAYD_TRIALS", count)) {
+	for number := range int(hosttest.Setting(t, "OVERLAYD_TRIALS", count)) {
 		trials = append(trials, draw(seed, number))
 	}
 	return trials
-}
-
-func setting(t *testing.T, name string, otherwise uint64) uint64 {
-	text := os.Getenv(name)
-	if text == "" {
-		return otherwise
-	}
-	value, err := strconv.ParseUint(text, 10, 64)
-	if err != nil {
-		t.Fatalf("%s: %v", name, err)
-	}
-	return value
 }
 
 func runTrial(t *testing.T, drawn trial, tally *rates) {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -38,6 +39,20 @@ func Patience() time.Duration {
 		return 6 * time.Minute
 	}
 	return 2 * time.Minute
+}
+
+// Setting returns the number in an environment variable, or a default if that is not set.
+func Setting(t testing.TB, name string, otherwise uint64) uint64 {
+	t.Helper()
+	text := os.Getenv(name)
+	if text == "" {
+		return otherwise
+	}
+	value, err := strconv.ParseUint(text, 10, 64)
+	if err != nil {
+		t.Fatalf("%s: %v", name, err)
+	}
+	return value
 }
 
 // Await waits until check succeeds.

@@ -47,6 +47,10 @@ var fixedHistories = map[string]string{
 		snapshot; set internal 1; set encryption 1; age h1 all last; start h1; restore last
 		set port 1; damage h2 all missing; start h2; recover; age h2 attachments.json first; reboot h2; start h2
 		stop h1; damage h2 copy.pb missing; start h2; flush h2`,
+	"outdated witnesses": `release h2 previous; fill h2; set encryption 1; release h2 current; free h2
+		stop h1; damage h2 all missing; start h2; recover
+		set internal 1; set internal 0; set internal 1; set internal 0; stop h2; snapshot; start h2; age h1 raft first; start h1; recover
+		set db-policy 2; stop h1; age h2 copy.pb last; start h2`,
 	"daemons come and go": `set db-policy 1; stop h2; set db-policy 2; set internal 1; start h2
 		add killing h2 after 200µs; start h2; add
 		set remote-label 1; handover h2; release h2 previous; set port 1; set underlay 1; stop h2; release h2 current
@@ -60,8 +64,8 @@ var fixedHistories = map[string]string{
 //test:soak
 func TestHistories(t *testing.T) {
 	r := buildReleases(t)
-	patience = time.Duration(setting(t, "OVERLAYD_PATIENCE", uint64(patience.Seconds()))) * time.Second
-	beds := make(chan struct{}, setting(t, "OVERLAYD_BEDS", 4)) // the steps mostly wait
+	patience = time.Duration(hosttest.Setting(t, "OVERLAYD_PATIENCE", uint64(patience.Seconds()))) * time.Second
+	beds := make(chan struct{}, hosttest.Setting(t, "OVERLAYD_BEDS", 4)) // the steps mostly wait
 	var running sync.WaitGroup
 	for _, h := range selectHistories(t) {
 		beds <- struct{}{}
@@ -121,24 +125,12 @@ func selectHistories(t *testing.T) (list []namedHistory) {
 		}
 		return list
 	}
-	seed := setting(t, "OVERLAYD_SEED", uint64(rand.Uint32()))
+	seed := hosttest.Setting(t, "OVERLAYD_SEED", uint64(rand.Uint32()))
 	t.Logf("OVERLAYD_SEED=%d", seed)
-	for number := range int(setting(t, "OVERLAYD_HISTORIES", 200)) {
+	for number := range int(hosttest.Setting(t, "OVERLAYD_HISTORIES", 200)) {
 		list = append(list, namedHistory{strconv.Itoa(number), draw(seed, number, 30)})
 	}
 	return list
-}
-
-func setting(t *testing.T, name string, otherwise uint64) uint64 {
-	text := os.Getenv(name)
-	if text == "" {
-		return otherwise
-	}
-	value, err := strconv.ParseUint(text, 10, 64)
-	if err != nil {
-		t.Fatalf("%s: %v", name, err)
-	}
-	return value
 }
 
 // check runs a history. If that fails, it looks for a shorter one that fails in the same way.
@@ -154,7 +146,7 @@ func check(t *testing.T, r releases, h history) {
 	h = h[:res.steps]
 	t.Errorf("%v\nthe history: %v", res.err, h)
 
-	kind, end := kindOf(res.err), time.Now().Add(time.Duration(setting(t, "OVERLAYD_SHRINK", 180))*time.Second)
+	kind, end := kindOf(res.err), time.Now().Add(time.Duration(hosttest.Setting(t, "OVERLAYD_SHRINK", 180))*time.Second)
 	h = shrink(h, func(shorter history) bool {
 		if kind == "" || time.Now().After(end) {
 			return false
