@@ -94,7 +94,7 @@ func (v *VTEP) Prune(keep []addr.VNI) error {
 	var errs []error
 	keep = slices.AppendSeq(slices.Clone(keep), maps.Values(v.lifecycle.failed))
 	for _, n := range v.list.all() {
-		errs = append(errs, v.attacher.detachUnwanted(n))
+		errs = append(errs, v.attacher.detachUnwanted(n, true))
 		if n.routed.Load() != nil {
 			keep = append(keep, n.cfg.VNI)
 		}

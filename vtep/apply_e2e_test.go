@@ -66,6 +66,21 @@ func TestApplyAdopts(t *testing.T) {
 	n.open(8000)
 }
 
+func TestDetachLeftovers(t *testing.T) {
+	n := newNode(t)
+	spec := n.routed(0, 3)
+	n.apply(spec)
+	n.restart()
+	smaller := without(without(spec, 3), 2)
+	smaller.Keep, smaller.DetachLeftovers = []string{"c0-2"}, true
+	n.apply(smaller)
+	for _, a := range spec.Attachments[1:] {
+		if attached := n.index(a) != 0; attached != (a.ID != "c0-1") {
+			t.Errorf("%s has an interface: %t", a.ID, attached)
+		}
+	}
+}
+
 func TestPrune(t *testing.T) {
 	n := newNode(t)
 	specs := []NetworkSpec{n.routed(0, 3), n.routed(1, 1), n.routed(2, 1), n.routed(3, 1)}

@@ -72,11 +72,13 @@ func (at *attacher) detachRemoved(jobs []*job) {
 		for _, id := range j.spec.Keep {
 			j.n.wanted[id] = true
 		}
-		if len(at.unwanted(j.n)) > 0 {
+		if len(unwanted(j.n, at.pruned || j.spec.DetachLeftovers)) > 0 {
 			shrinking = append(shrinking, j)
 		}
 	}
-	overlap(shrinking, func(j *job) { j.Err = errors.Join(j.Err, at.detachUnwanted(j.n)) })
+	overlap(shrinking, func(j *job) {
+		j.Err = errors.Join(j.Err, at.detachUnwanted(j.n, at.pruned || j.spec.DetachLeftovers))
+	})
 }
 
 // writeRules writes the host's NAT rules. If that fails, it undoes the changes that depend on them, and schedules a retry.
@@ -95,10 +97,9 @@ func (at *attacher) writeRules(jobs []*job) {
 	}
 }
 
-// unwanted returns the interfaces that the last spec of a network does not name. Interfaces that an earlier process left count
-// only after Prune.
-func (at *attacher) unwanted(n *network) (ids []string) {
-	if at.pruned {
+// unwanted returns the interfaces that the last spec of a network does not name. leftovers includes those of an earlier process.
+func unwanted(n *network, leftovers bool) (ids []string) {
+	if leftovers {
 		ids = slices.DeleteFunc(n.sandbox.Left(), func(id string) bool { return n.wanted[id] })
 	}
 	for _, i := range n.sandbox.All() {
@@ -109,8 +110,8 @@ func (at *attacher) unwanted(n *network) (ids []string) {
 	return ids
 }
 
-func (at *attacher) detachUnwanted(n *network) (err error) {
-	for _, id := range at.unwanted(n) {
+func (at *attacher) detachUnwanted(n *network, leftovers bool) (err error) {
+	for _, id := range unwanted(n, leftovers) {
 		err = errors.Join(err, at.detach(n, id))
 	}
 	return err

@@ -21,6 +21,9 @@ type NetworkSpec struct {
 	Attachments []Attachment
 	// Keep has the IDs of further interfaces, which stay as they are, whether attached or left by an earlier process.
 	Keep []string
+	// DetachLeftovers removes the other interfaces of an earlier process at once, and not at Prune. Policy does not name them, so they
+	// would be open until then.
+	DetachLeftovers bool
 	// Check has the IDs of attachments that are compared with the kernel and repaired before Apply returns.
 	Check []string
 	// Routed is set if the host routes for an address block through one of the attachments.

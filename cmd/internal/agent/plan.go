@@ -21,6 +21,7 @@ func plan(v *view, n *network, records []*endpoint.Record) vtep.NetworkSpec {
 		Subnets: convert.Prefixes(n.Subnets), Gateways: convert.Addrs(n.Gateways), Sealed: n.Encrypted, Sandbox: true, Isolate: true,
 		AllowNested: true, // no endpoint sends a host's own datagrams, so there can be no loop
 	}}
+	spec.DetachLeftovers = true // the records name every container of this host
 	planRemote(&spec, v, n)
 
 	// For each address family, the default route leads to the configured gateway, or else to the gateway interface.
