@@ -51,9 +51,10 @@ type Config struct {
 	// node knew. It may be nil.
 	MinSum func(nodeID string) uint64
 	// Forks recognises a stored replica of a history that the managers have left. The node treats it like one below MinIndex. Forks
-	// learns the position of each replica that is saved. It may be nil.
+	// learns the position of each replica that is saved. Up to AbandonedIndex, the node reads no other worker's journal. It may be nil.
 	Forks interface {
 		ReplicaSaved(index, sum uint64)
+		AbandonedIndex() uint64
 		IsAbandoned(nodeID string, index, sum uint64) bool
 	}
 

@@ -69,9 +69,7 @@ func New(cfg Config) (*Node, error) {
 		return nil, err
 	}
 	n := &Node{cfg: cfg, log: cfg.Log, replica: replica.New(cfg.replicaFile()), begin: make(chan *attempt)}
-	if cfg.Forks != nil {
-		n.replica.Saved = cfg.Forks.ReplicaSaved
-	}
+	n.replica.Forks = cfg.Forks
 	if err := cfg.writable(); err != nil {
 		n.log.Warn("cannot use the data directory; this host can neither create nor join a cluster", "error", err)
 	}

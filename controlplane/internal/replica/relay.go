@@ -3,6 +3,7 @@ package replica
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -25,6 +26,8 @@ const (
 	// maxRelayPause caps the backoff between attempts that make no progress. Any node can claim to be ahead.
 	maxRelayPause = 8 * time.Second
 )
+
+var errAfterRollback = errors.New("the managers have gone back, so only they can tell which changes are current")
 
 // relay holds the requests for relayLoop.
 type relay struct {
@@ -98,6 +101,10 @@ func (s *Syncer) fetchFromWorkers(ctx context.Context, wanted uint64) {
 
 // ReadJournal applies the signed batches that another node has beyond the replica.
 func (s *Syncer) ReadJournal(ctx context.Context, from *statev1.Node) error {
+	// A node that has missed a rollback still has the batches of the former history. They are signed, and their indexes may fit.
+	if f := s.replica.Forks; f != nil && s.tables.Index() <= f.AbandonedIndex() {
+		return errAfterRollback
+	}
 	return s.peers.Node(from, peer.CallTimeout)(ctx, func(ctx context.Context, c peer.Conn) error {
 		for {
 			before := s.tables.Index()

@@ -20,14 +20,21 @@ import (
 type Replica struct {
 	Tables *state.Replica // for reading; watchers miss a change that does not go through the hub
 	hub
-	// Saved is called when the file has the replica at a position, or a newer one. It may be nil. Set it before the first Save.
-	Saved func(index, sum uint64)
+	Forks Forks // nil = none are known; set it before the first use
 
 	file      string
 	saveMu    sync.Mutex    // serialises writing and removing the file
 	synced    gossip.Digest // digest at the last fsync; zero = the file may be older
 	needed    atomic.Uint64 // see Require; 0 = any index will do
 	neededSum uint64        // the sum of the replica at needed; 0 = unknown
+}
+
+// Forks remembers across restarts that the managers have left a history, and use its indexes again.
+type Forks interface {
+	// ReplicaSaved is called when the file has the replica at a position, or a newer one.
+	ReplicaSaved(index, sum uint64)
+	// AbandonedIndex returns the highest index that this node has had of such a history, or 0.
+	AbandonedIndex() uint64
 }
 
 // New returns an empty replica that is stored in file.
@@ -102,8 +109,8 @@ func (r *Replica) Save(wait bool) error {
 	if err := r.write(at, wait); err != nil {
 		return err
 	}
-	if r.Saved != nil {
-		r.Saved(at.Index, at.Sum)
+	if r.Forks != nil {
+		r.Forks.ReplicaSaved(at.Index, at.Sum)
 	}
 	return nil
 }

@@ -1,9 +1,24 @@
 package replica
 
 import (
+	"errors"
 	"testing"
 	"time"
 )
+
+type abandonedAt uint64
+
+func (abandonedAt) ReplicaSaved(_, _ uint64) {}
+func (a abandonedAt) AbandonedIndex() uint64 { return uint64(a) }
+
+func TestNoJournalAfterARollback(t *testing.T) {
+	r := New("")
+	r.Forks = abandonedAt(80)
+	s := &Syncer{replica: r, tables: r.Tables}
+	if err := s.ReadJournal(t.Context(), nil); !errors.Is(err, errAfterRollback) {
+		t.Errorf("ReadJournal returns %v", err)
+	}
+}
 
 // TestAsksAreBounded exceeds the rate limit for packet-triggered sync requests.
 func TestAsksAreBounded(t *testing.T) {

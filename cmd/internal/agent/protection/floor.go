@@ -34,6 +34,9 @@ func (k *Keeper) noteFork(reached uint64) {
 	k.change(func(r *Record) { r.Fork = Fork{Abandoned: abandoned} })
 }
 
+// AbandonedIndex returns Fork.Abandoned.
+func (k *Keeper) AbandonedIndex() uint64 { return k.Record().Fork.Abandoned }
+
 // IsAbandoned reports whether the stored replica of a node may belong to a history that the managers have left. Its index can be above
 // the floor, although it lacks every command since the fork.
 func (k *Keeper) IsAbandoned(node string, index, sum uint64) bool {
