@@ -162,6 +162,7 @@ func (m *model) restored() (list []subject) {
 
 // requestRestore is called before `restore`. It returns the subjects that certainly get wider.
 func (m *model) requestRestore(b backup) (opened []subject) {
+	m.reviveLabel(b.stored)
 	for _, s := range m.restored() {
 		if b.ceiling[s] < m.stored[s] {
 			opened = append(opened, s)
@@ -290,9 +291,7 @@ func (m *model) age(at host, file string, older snapshot) {
 // rollBack makes the manager's log older. Every replica may follow it, but only the previous release may obey it.
 func (m *model) rollBack(stored levels) {
 	m.rolledBack = true
-	// The record lacks the labels of other hosts' containers, so they go back until their host has stated them again.
-	workerFloor := &m.hosts[worker].floor[remoteLabel]
-	*workerFloor = min(*workerFloor, stored[remoteLabel])
+	m.reviveLabel(stored)
 	for s := range subjectCount {
 		if !s.needsManager() {
 			continue
@@ -309,6 +308,13 @@ func (m *model) rollBack(stored levels) {
 			}
 		}
 	}
+}
+
+// reviveLabel gives the worker the label of an earlier state, until the container's host has stated it again. The record lacks the
+// labels of other hosts' containers.
+func (m *model) reviveLabel(earlier levels) {
+	floor := &m.hosts[worker].floor[remoteLabel]
+	*floor = min(*floor, earlier[remoteLabel])
 }
 
 func (m *model) replace(at host, file string, from disk) {
