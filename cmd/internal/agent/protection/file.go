@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"reflect"
 
 	"github.com/overlayd/overlayd/controlplane/durable"
 )
@@ -68,7 +69,8 @@ func (f *files) inRuntime(name string) string {
 	return f.Runtime + name
 }
 
-// load returns the newer of the two files, or else an empty Record.
+// load returns the copy of this boot, or else the file, or else an empty Record. Revisions cannot choose between the two, because they
+// start again when the Record is lost.
 func (f *files) load() (*Record, loaded) {
 	f.removeTemporary()
 	stored := readJSON[Record](f, f.inDataDir(fileName))
@@ -77,11 +79,13 @@ func (f *files) load() (*Record, loaded) {
 		copied = nil
 	}
 	r, how := &Record{Version: version}, loaded{}
+	// An operator may have brought the data directory of another membership.
+	fileIsForeign := stored != nil && copied != nil && stored.Node != copied.Node && stored.Revision > copied.Revision
 	switch {
-	case copied != nil && (stored == nil || stored.Revision <= copied.Revision):
+	case copied != nil && !fileIsForeign:
 		r, how.thisBoot = &copied.Record, true
 		f.bootFloor = copied.BootFloor
-		f.fileBehind = stored == nil || stored.Revision < copied.Revision
+		f.fileBehind = !reflect.DeepEqual(stored, r)
 	case stored != nil:
 		r, f.copyBehind = stored, true
 	}

@@ -1,6 +1,7 @@
 package protection
 
 import (
+	"bytes"
 	"errors"
 	"log/slog"
 	"os"
@@ -39,6 +40,10 @@ func TestEitherFileIsEnough(t *testing.T) {
 		"a missing copy": func(cfg *Config, _ []byte) error { return os.Remove(cfg.Runtime + fileName) },
 		"a missing file": func(cfg *Config, _ []byte) error { return os.Remove(filepath.Join(cfg.DataDir, fileName)) },
 		"a short file":   func(cfg *Config, _ []byte) error { return os.Truncate(filepath.Join(cfg.DataDir, fileName), 40) },
+		"an older file with a higher revision": func(cfg *Config, older []byte) error {
+			older = bytes.Replace(older, []byte(`"revision":`), []byte(`"revision":99`), 1)
+			return os.WriteFile(filepath.Join(cfg.DataDir, fileName), older, 0o600)
+		},
 		"an older file": func(cfg *Config, older []byte) error {
 			return os.WriteFile(filepath.Join(cfg.DataDir, fileName), older, 0o600)
 		},
