@@ -33,6 +33,8 @@ type hostModel struct {
 	cold    bool // no daemon has loaded the disk since the boot
 	// staleTable means that the disk may lack endpoints, and lostTable that the daemon may.
 	staleTable, lostTable bool
+	// lostRemovals means that the record may lack a removed node. A replica does not list those, so a rollback can bring it back.
+	lostRemovals bool
 	// intact is the disk before a damage that only an operator can repair, or nil.
 	intact disk
 }
@@ -227,6 +229,8 @@ func (m *model) reboot(at host) {
 func (m *model) forget(at host) {
 	h := &m.hosts[at]
 	h.lostTable = h.lostTable || h.staleTable
+	record, hasRecord := h.disk[recordFile]
+	h.lostRemovals = h.lostRemovals || !hasRecord || record[removal] < m.highest[removal]
 	for s := range subjectCount {
 		h.floor[s] = min(h.floor[s], m.onDisk(at, s))
 		if subjects[s].owner != at {
@@ -305,6 +309,10 @@ func (m *model) rollBack(stored levels) {
 			h.disk.set(replicaFile, s, min(h.disk[replicaFile][s], stored[s]))
 			if h.old || h.cold {
 				h.floor[s] = min(h.floor[s], m.onDisk(at, s))
+			}
+			if s == removal && h.lostRemovals {
+				h.floor[s] = min(h.floor[s], stored[s])
+				h.disk.lower(s, stored[s])
 			}
 		}
 	}

@@ -101,6 +101,8 @@ func TestModel(t *testing.T) {
 		{"set db-policy 1; kill h2; damage h2 protections.json cut; reboot h2", toDB, either}, // the replica is saved late
 		{"fill h2; set db-policy 1; reboot h2", toDB, either},
 		{"set encryption 1; " + bothLost, clearText, either},
+		{"set removal 1; reboot h2; start h2; age h1 raft first", removed, denied},
+		{"set removal 1; stop h2; damage h2 protections.json cut; reboot h2; start h2; age h1 raft first", removed, either},
 		{"set db-policy 1; age h1 raft first; " + bothLost, toDB, either},
 		{"set db-policy 1; age h2 copy.pb first; release h2 previous; start h2", toDB, either},
 		{"set db-policy 1; stop h2; release h2 previous; start h2", toDB, denied},
