@@ -47,7 +47,8 @@ var fixedHistories = map[string]string{
 		snapshot; set internal 1; set encryption 1; age h1 all last; start h1; restore last
 		set port 1; damage h2 all missing; start h2; recover; age h2 attachments.json first; reboot h2; start h2
 		stop h1; damage h2 copy.pb missing; start h2; flush h2`,
-	"outdated witnesses": `release h2 previous; fill h2; set encryption 1; release h2 current; free h2
+	"outdated witnesses": `release h2 previous; fill h2; set encryption 1; release h2 current; set db-policy 1; free h2
+		release h2 previous; release h2 current; set db-policy 0
 		stop h1; damage h2 all missing; start h2; recover
 		set internal 1; set internal 0; set internal 1; set internal 0; stop h2; snapshot; start h2; age h1 raft first; start h1; recover
 		set db-policy 2; stop h1; age h2 copy.pb last; start h2`,

@@ -95,9 +95,11 @@ func (s *Syncer) Run(ctx context.Context, synced func(context.Context, error)) e
 // saveLoop writes the replica after changes, so that the daemon can forward right after its next start. It does not
 // wait for the disk: the checksum reveals damage, and a manager has everything.
 func (s *Syncer) saveLoop(ctx context.Context) error {
+	failed := false
 	for ctx.Err() == nil && loop.Wait(ctx, s.unsaved, loop.Idle) {
 		text, err := "", s.replica.Save(false)
-		if err != nil {
+		failed = err != nil
+		if failed {
 			text = fmt.Sprintf("this node cannot save its replica of the cluster's state, "+
 				"and needs a manager after a restart before it forwards: %v: make room on the disk, or repair it", err)
 			time.AfterFunc(saveAgain, s.unsaved.Notify)
@@ -105,7 +107,7 @@ func (s *Syncer) saveLoop(ctx context.Context) error {
 		s.health.SetText(notSaved, "", text, "error", err)
 		loop.Sleep(ctx, saveEvery)
 	}
-	if len(s.unsaved) == 0 {
+	if len(s.unsaved) == 0 && !failed { // the disk may have room again
 		return nil
 	}
 	return s.replica.Save(false)
