@@ -76,9 +76,9 @@ func (p *labPair) measure(ctx context.Context, contender string, l *overlaydv1.B
 	}
 	var watching errgroup.Group
 	cpu := new(overlaydv1.BenchCPU)
-	if l.Kind == overlaydv1.BenchLoad_KIND_TCP {
+	if window := load.CPUWindow(l); window != nil {
 		watching.Go(func() (err error) {
-			cpu.Cores, cpu.Busiest, err = benchhost.WatchCores(ctx, l.Warmup.AsDuration(), l.Duration.AsDuration())
+			cpu.Cores, cpu.Busiest, err = benchhost.WatchCores(ctx, window.Warmup.AsDuration(), window.Duration.AsDuration())
 			return err
 		})
 	}

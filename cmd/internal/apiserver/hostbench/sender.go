@@ -130,7 +130,7 @@ func (s *Service) Measure(ctx context.Context, req *overlaydv1.MeasureRequest) (
 	}
 }
 
-// measure runs one load. For bulk TCP, both hosts watch their cores meanwhile.
+// measure runs one load. For bulk TCP and UDP, both hosts watch their cores meanwhile.
 func (p *pair) measure(ctx context.Context, req *overlaydv1.MeasureRequest) (*overlaydv1.MeasureResponse, error) {
 	if p.info.Mtus[req.Contender] == 0 {
 		return nil, api.Errorf(api.Invalid, "contender", "%.40q is not set up in this session", req.Contender)
@@ -138,9 +138,9 @@ func (p *pair) measure(ctx context.Context, req *overlaydv1.MeasureRequest) (*ov
 	var watching errgroup.Group
 	var here *overlaydv1.BenchCPU
 	var there *peerv1.BenchResponse
-	if req.Load.Kind == overlaydv1.BenchLoad_KIND_TCP {
-		watching.Go(func() (err error) { here, err = watchCPU(ctx, req.Load); return err })
-		watching.Go(func() (err error) { there, err = p.ask(ctx, &peerv1.BenchRequest{Load: req.Load}); return err })
+	if window := load.CPUWindow(req.Load); window != nil {
+		watching.Go(func() (err error) { here, err = watchCPU(ctx, window); return err })
+		watching.Go(func() (err error) { there, err = p.ask(ctx, &peerv1.BenchRequest{Load: window}); return err })
 	}
 	to := receiverSide.address()
 	if req.Contender == underlay {

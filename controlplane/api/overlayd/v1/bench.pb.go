@@ -422,7 +422,7 @@ type BenchLoad struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	Kind              BenchLoad_Kind         `protobuf:"varint,1,opt,name=kind,proto3,enum=overlayd.v1.BenchLoad_Kind" json:"kind,omitempty"`
 	Duration          *durationpb.Duration   `protobuf:"bytes,2,opt,name=duration,proto3" json:"duration,omitempty"`                                            // at most 30 s with the warm-up
-	Warmup            *durationpb.Duration   `protobuf:"bytes,3,opt,name=warmup,proto3" json:"warmup,omitempty"`                                                // TCP only
+	Warmup            *durationpb.Duration   `protobuf:"bytes,3,opt,name=warmup,proto3" json:"warmup,omitempty"`                                                // TCP: before the duration; UDP: its start, in which the CPU is not watched
 	Flows             uint32                 `protobuf:"varint,4,opt,name=flows,proto3" json:"flows,omitempty"`                                                 // TCP only; 1 to 64
 	Size              uint32                 `protobuf:"varint,5,opt,name=size,proto3" json:"size,omitempty"`                                                   // UDP payload, or the MSS of TCP
 	Rate              float64                `protobuf:"fixed64,6,opt,name=rate,proto3" json:"rate,omitempty"`                                                  // payload bits a second of TCP or UDP; 0 = no limit
@@ -516,7 +516,7 @@ type MeasureResponse struct {
 	Sent          uint64                 `protobuf:"varint,2,opt,name=sent,proto3" json:"sent,omitempty"`                                       // TCP segments or datagrams
 	Lost          uint64                 `protobuf:"varint,3,opt,name=lost,proto3" json:"lost,omitempty"`                                       // segments retransmitted, or datagrams that did not reach the receiver's socket
 	RoundTrips    []float64              `protobuf:"fixed64,4,rep,packed,name=round_trips,json=roundTrips,proto3" json:"round_trips,omitempty"` // microseconds; element i is the quantile i/1000
-	Sender        *BenchCPU              `protobuf:"bytes,5,opt,name=sender,proto3" json:"sender,omitempty"`                                    // TCP only
+	Sender        *BenchCPU              `protobuf:"bytes,5,opt,name=sender,proto3" json:"sender,omitempty"`                                    // TCP, and since 0.6.0 UDP
 	Receiver      *BenchCPU              `protobuf:"bytes,6,opt,name=receiver,proto3" json:"receiver,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
