@@ -35,7 +35,11 @@ var (
 	overviewPace = pace{7, time.Second, 250 * time.Millisecond}
 	nodePace     = pace{3, time.Second, 250 * time.Millisecond}
 	quickPace    = pace{1, time.Second, 100 * time.Millisecond}
+	// Many short rounds narrow an interval faster than a few long ones. Fewer than these could agree by chance.
+	precisionPace = pace{8, 400 * time.Millisecond, 150 * time.Millisecond}
 )
+
+const defaultTimeLimit = 5 * time.Minute
 
 // settings are the flags.
 type settings struct {
@@ -94,6 +98,9 @@ func Command() *cobra.Command {
 	f.StringSliceVar(&s.Workloads, "workloads", nil, "`names` of the workloads, separated by commas (default all)")
 	f.IntVar(&s.Rounds, "rounds", matrixPace.rounds,
 		fmt.Sprintf("number of repetitions of each measurement; %d with --overview", overviewPace.rounds))
+	f.Var((*percent)(&s.Precision), "precision", fmt.Sprintf("add rounds until the 95 %% intervals are within this share of their ratios, "+
+		"such as 5%%; starts with %d rounds of %v", precisionPace.rounds, precisionPace.duration))
+	f.DurationVar(&s.TimeLimit, "time-limit", defaultTimeLimit, "with --precision: start no round that would end after this time")
 	f.DurationVar(&s.Duration, "duration", matrixPace.duration,
 		fmt.Sprintf("length of each measurement; %v with --to and --overview", nodePace.duration))
 	f.DurationVar(&s.Warmup, "warmup", matrixPace.warmup,
@@ -138,6 +145,8 @@ func (s *settings) prepare(cmd *cobra.Command) (_ func(context.Context) (*report
 		return nil, errors.New("--to is empty: give a node that overlayctl node ls lists")
 	case s.port == s.kernelPort:
 		return nil, errors.New("--port and --kernel-port are the same: choose two ports")
+	case s.TimeLimit > maxNodeRun:
+		return nil, fmt.Errorf("--time-limit is %v, and --to allows %.0f minutes: give less", s.TimeLimit, maxNodeRun.Minutes())
 	case v.seconds() > maxNodeRun.Seconds():
 		return nil, fmt.Errorf("this run would take %.0f minutes, and --to allows %.0f: "+
 			"use fewer rounds, fewer workloads or a shorter duration", math.Ceil(v.seconds()/60), maxNodeRun.Minutes())
@@ -168,8 +177,15 @@ func (s *settings) applyMode(f *pflag.FlagSet) error {
 	if i := slices.IndexFunc(ignored, f.Changed); i >= 0 {
 		return fmt.Errorf("--%s has no effect %s: leave it out", ignored[i], mode)
 	}
-	if s.quick {
+	switch {
+	case s.quick && s.Precision > 0:
+		return errors.New("--quick takes one round, and --precision needs many: leave one of them out")
+	case f.Changed("time-limit") && s.Precision == 0:
+		return errors.New("--time-limit has no effect without --precision: add that, or leave it out")
+	case s.quick:
 		p = quickPace
+	case s.Precision > 0:
+		p = precisionPace
 	}
 	if !f.Changed("rounds") {
 		s.Rounds = p.rounds

@@ -40,11 +40,14 @@ func TestTurnsOfGroups(t *testing.T) {
 		wires = "kernel, encrypted, nebula; kernel-vm, encrypted-vm"
 		local = "; bridge-egress, overlayd-egress; bridge-published, overlayd-published; bridge-one-host, overlayd-one-host"
 	)
-	v := overviewWithGroups(t)
+	v, mtus := overviewWithGroups(t), map[string]int{}
+	for _, c := range v.contenders {
+		mtus[c.name] = 1450
+	}
 	for want, l := range map[string]loadSpec{wires + local: connectLoad(), wires: bulkLoad(4, false), "kernel, encrypted": sizeLoad(256)} {
 		var turns []string
-		for _, contenders := range v.turns(&l) {
-			turns = append(turns, contenderNames(contenders))
+		for _, contenders := range v.turns(&l, mtus) {
+			turns = append(turns, strings.Join(contenders, ", "))
 		}
 		if got := strings.Join(turns, "; "); got != want {
 			t.Errorf("%s: got %q, want %q", l.Name, got, want)

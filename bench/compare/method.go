@@ -12,14 +12,12 @@ import (
 // method describes the measurement method for the report.
 func (p *plan) method() report.Method {
 	m := report.Method{
-		Rounds:   p.Rounds,
 		Duration: p.duration.Seconds(),
 		Warmup:   p.warmup.Seconds(),
 		Quiet:    p.quiet().Seconds(),
 		Notes: []string{
-			fmt.Sprintf("Rounds: %d. Each takes the workloads one after the other and, within each, all contenders in turn. "+
-				"Shown are the median and the extremes of the rounds. x KERNEL is the median as a multiple "+
-				"of that of the kernel's device on the same wire, attached in the same way, of this run.", p.Rounds),
+			"Shown are the median and the extremes of the rounds. x KERNEL is the median as a multiple " +
+				"of that of the kernel's device on the same wire, attached in the same way, of this run.",
 			"Each contender has two network namespaces of its own at the two ends of one veth, " +
 				"without a router or a bridge in between, or at a bridge if its wire says so. " +
 				"All are up during the whole run; one at a time has traffic. " +

@@ -144,7 +144,15 @@ func (v *overview) request(kind overlaydv1.BenchLoad_Kind, share float64) *overl
 	}
 }
 
-// seconds estimates the time of the run.
+// length says how long the run will take.
+func (v *overview) length() string {
+	if v.Precision > 0 {
+		return fmt.Sprintf("at most %.0f s", v.TimeLimit.Seconds())
+	}
+	return fmt.Sprintf("about %.0f s", v.seconds())
+}
+
+// seconds estimates the time of the rounds that --rounds asks for.
 func (v *overview) seconds() (sum float64) {
 	for _, l := range v.loads {
 		sum += l.share*v.Duration.Seconds() + 0.02
@@ -171,16 +179,16 @@ func (v *overview) run(ctx context.Context, hosts hostPair) (*report.Report, err
 		return nil, errors.Join(interrupted(ctx, cmp.Or(context.Cause(ctx), err)), cleanup)
 	}
 	r.Seconds = time.Since(start).Round(100 * time.Millisecond).Seconds()
-	r.Method = report.Method{Rounds: v.Rounds, Duration: v.Duration.Seconds(), Warmup: v.Warmup.Seconds(), Notes: []string{
-		fmt.Sprintf("Rounds: %d. Each runs every workload with all contenders in turn. Figures are medians.", v.Rounds),
+	r.Method.Duration, r.Method.Warmup = v.Duration.Seconds(), v.Warmup.Seconds()
+	r.Method.Notes = append(r.Method.Notes,
 		fmt.Sprintf("Bulk TCP is measured for %v after a warm-up of %v. The other workloads are shorter.", v.Duration, v.Warmup),
 		"CPU time is that of the whole machine, including the traffic generator and all other programs.",
-		"Bulk TCP writes 256 KB at a time, as iperf3 -l 256K does. " +
+		"Bulk TCP writes 256 KB at a time, as iperf3 -l 256K does. "+
 			"With its default of 128 KB, iperf3 is slower where the CPU is the limit.",
-		"The two ends of UDP and of idle round trips stay on different cores, as with iperf3 -A or taskset. The UDP receiver has an 8 MB " +
-			"buffer, so it may lose less than iperf3. " +
+		"The two ends of UDP and of idle round trips stay on different cores, as with iperf3 -A or taskset. The UDP receiver has an 8 MB "+
+			"buffer, so it may lose less than iperf3. "+
 			"Round trips are whole ones, as with sockperf --full-rtt, which otherwise prints half.",
-	}}
+	)
 	r.Warnings = append(r.Warnings, v.warnings...)
 	r.Summarise()
 	hosts.conclude(r)
@@ -199,39 +207,44 @@ func (v *overview) measure(ctx context.Context, hosts hostPair, r *report.Report
 	for _, l := range loads {
 		r.Workloads = append(r.Workloads, l.Workload)
 	}
-	for round := 1; round <= v.Rounds; round++ {
-		for _, l := range loads {
-			for _, contenders := range v.turns(&l) {
-				if err := v.turn(ctx, hosts, r, mtus, round, &l, contenders); err != nil {
-					return err
-				}
-			}
+	rounds := schedule{Options: v.Options, line: turnLine}
+	for _, l := range loads {
+		measure := func(ctx context.Context, _ int, name string) ([]float64, error) {
+			c := &v.contenders[slices.IndexFunc(v.contenders, func(c contender) bool { return c.name == name })]
+			return v.once(ctx, hosts, r.Overview, c, mtus[name], &l)
+		}
+		for _, names := range v.turns(&l, mtus) {
+			rounds.turns = append(rounds.turns, turn{workload: &l.Workload, contenders: names, measure: measure})
 		}
 	}
-	return nil
+	return rounds.run(ctx, r)
 }
 
-// turns returns the contenders of a workload: a list for each wire, and one for each local path.
-func (v *overview) turns(l *loadSpec) (turns [][]contender) {
-	last := ""
+// turns returns the contenders of a workload that have an MTU: a list for each wire, and one for each local path.
+func (v *overview) turns(l *loadSpec, mtus map[string]int) (turns [][]string) {
+	var keys []string
 	for _, c := range v.contenders {
-		if !v.runs(&c, l) {
+		if mtus[c.name] == 0 || !v.runs(&c, l) {
 			continue
 		}
-		turn := c.wire.name
+		key := c.wire.name
 		if c.isLocal() {
-			turn = c.group
+			key = c.group
 		}
-		if turn != last {
-			turns, last = append(turns, nil), turn
+		if !slices.Contains(keys, key) {
+			keys, turns = append(keys, key), append(turns, nil)
 		}
-		turns[len(turns)-1] = append(turns[len(turns)-1], c)
+		i := slices.Index(keys, key)
+		turns[i] = append(turns[i], c.name)
 	}
 	return turns
 }
 
 // runs reports whether a workload is meant for the contender's wire or group.
 func (v *overview) runs(c *contender, l *loadSpec) bool {
+	if l.only != "" {
+		return l.only == c.name
+	}
 	if c.isLocal() {
 		return slices.Contains(localWorkloads(), l.Name)
 	}
@@ -239,31 +252,22 @@ func (v *overview) runs(c *contender, l *loadSpec) bool {
 	return inSizeSweep || l.headline()
 }
 
-// turn measures a workload with each of the contenders, and prints a line of progress.
-func (v *overview) turn(
-	ctx context.Context, hosts hostPair, r *report.Report, mtus map[string]int, round int, l *loadSpec, contenders []contender,
-) error {
-	line := fmt.Sprintf("round %d of %d  %-9s %-4s", round, v.Rounds, l.Name, l.Metrics[0].Unit)
-	for _, c := range contenders {
-		if mtus[c.name] == 0 || l.only != "" && l.only != c.name {
+// turnLine returns one line of progress for a whole turn, with the contenders in the order of the tables.
+func turnLine(t *turn, done []outcome) string {
+	if len(done) < len(t.contenders) {
+		return ""
+	}
+	m := t.workload.Metrics[0]
+	line := fmt.Sprintf("%-9s %-4s", t.workload.Name, m.Unit)
+	for _, name := range t.contenders {
+		o := done[slices.IndexFunc(done, func(o outcome) bool { return o.contender == name })]
+		if o.err != nil {
+			line += fmt.Sprintf("  %s failed", name)
 			continue
 		}
-		values, err := v.once(ctx, hosts, r.Overview, &c, mtus[c.name], l)
-		switch {
-		case ctx.Err() != nil:
-			return ctx.Err()
-		case err != nil:
-			r.Fail(c.name, l.Name, round, err)
-			line += fmt.Sprintf("  %s failed", c.name)
-		default:
-			r.Add(c.name, l.Name, round, values)
-			line += fmt.Sprintf("  %s %.*f", c.name, l.Metrics[0].Digits, values[0])
-		}
+		line += fmt.Sprintf("  %s %.*f", name, m.Digits, o.values[0])
 	}
-	if _, err := fmt.Fprintln(v.Progress, line); err != nil {
-		return fmt.Errorf("print the progress: %w", err)
-	}
-	return nil
+	return line
 }
 
 // Header sizes over IPv4, in bytes.

@@ -79,7 +79,7 @@ func (p *nodePair) open(ctx context.Context, r *report.Report) (map[string]int, 
 	if len(mtus) == 0 {
 		return nil, errors.New(strings.Join(r.Warnings, " "))
 	}
-	start := fmt.Sprintf("measuring from %s to %s for about %.0f s; Ctrl-C stops it", from.Node, to.Node, p.view.seconds())
+	start := fmt.Sprintf("measuring from %s to %s for %s; Ctrl-C stops it", from.Node, to.Node, p.view.length())
 	_, err := fmt.Fprintln(p.view.Progress, strings.Join(append(p.missingOffloads(), start), "\n"))
 	return mtus, err
 }

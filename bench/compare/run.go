@@ -27,6 +27,9 @@ type Options struct {
 	Overlayd   string        // path of the daemon's binary; needed when a contender runs it
 	Overlayctl string        // path of overlayctl; needed when a contender has a cluster
 	Progress   io.Writer     // receives a line for each step; may be nil
+	// Precision, such as 0.05, adds rounds to a workload until report.Report.Precision is at most that; 0 = no further rounds.
+	Precision float64
+	TimeLimit time.Duration // with Precision: no round starts that would end later than this after the start of the first
 }
 
 // minDuration is the shortest useful measurement, because the kernel counts CPU time in ticks of 10 ms.
@@ -51,6 +54,10 @@ func (o Options) check() error {
 		return fmt.Errorf("a duration of %v is too short to measure: give at least %v", o.Duration, minDuration)
 	case o.Warmup < 0:
 		return fmt.Errorf("the warm-up of %v is negative", o.Warmup)
+	case o.Precision < 0:
+		return fmt.Errorf("the precision of %v is negative", o.Precision)
+	case o.Precision > 0 && o.TimeLimit <= 0:
+		return fmt.Errorf("a time limit of %v leaves no time to measure: give one such as 5m", o.TimeLimit)
 	}
 	return nil
 }
@@ -157,11 +164,13 @@ func (p *plan) measure(ctx context.Context, a *labSet, r *report.Report) error {
 	if err != nil {
 		return err
 	}
+	for _, s := range a.labs {
+		r.Contenders = append(r.Contenders, s.contender.entry())
+	}
 	b := idleLabs{labSet: a}
-	for round := 1; round <= p.Rounds; round++ {
-		if err := p.round(ctx, &b, r, round); err != nil {
-			return err
-		}
+	rounds := schedule{Options: p.Options, turns: p.turns(&b), line: p.line}
+	if err := rounds.run(ctx, r); err != nil {
+		return err
 	}
 	after, err := benchhost.ReadCPU()
 	if err != nil {
@@ -169,8 +178,8 @@ func (p *plan) measure(ctx context.Context, a *labSet, r *report.Report) error {
 	}
 	e.Steal = (after.Steal - before.Steal).Seconds() / time.Since(start).Seconds()
 	e.Bystanders = b.cores()
-	r.Warnings = p.warnings(e)
-	for _, s := range a.labs {
+	r.Warnings = append(r.Warnings, p.warnings(e)...)
+	for i, s := range a.labs {
 		entry, err := s.entry(ctx)
 		if err != nil { // the results are still valid
 			r.Warnings = append(r.Warnings, err.Error())
@@ -178,45 +187,36 @@ func (p *plan) measure(ctx context.Context, a *labSet, r *report.Report) error {
 		if entry.Daemon != nil {
 			e.Overlayd = entry.Daemon.Version
 		}
-		r.Contenders = append(r.Contenders, entry)
+		r.Contenders[i] = entry
 	}
 	return ctx.Err()
 }
 
-// round measures each workload with the contenders that it suits.
-func (p *plan) round(ctx context.Context, b *idleLabs, r *report.Report, round int) error {
+// turns returns each workload with the contenders that it suits.
+func (p *plan) turns(b *idleLabs) (turns []turn) {
 	for _, w := range p.workloads {
+		t, labs := turn{workload: &w.Workload}, map[string]*contenderLab{}
 		for _, s := range b.labSet.labs {
-			if !w.suits(&s.contender) {
-				continue
-			}
-			if err := p.turn(ctx, b, r, round, &w, s); err != nil {
-				return err
+			if w.suits(&s.contender) {
+				t.contenders, labs[s.name] = append(t.contenders, s.name), s
 			}
 		}
+		t.measure = func(ctx context.Context, _ int, name string) ([]float64, error) {
+			return p.measureOnce(ctx, b, &w, labs[name])
+		}
+		turns = append(turns, t)
 	}
-	return nil
+	return turns
 }
 
-// turn takes and records one measurement. An error aborts the run.
-func (p *plan) turn(ctx context.Context, b *idleLabs, r *report.Report, round int, w *workload, s *contenderLab) error {
-	say := fmt.Sprintf("round %d of %d  %-*s  %-*s ",
-		round, p.Rounds, workloadWidth(p.workloads), w.Name, contenderWidth(p.contenders), s.name)
-	values, err := p.measureOnce(ctx, b, w, s)
-	if ctx.Err() != nil {
-		return ctx.Err()
+// line returns the progress for each measurement.
+func (p *plan) line(t *turn, done []outcome) string {
+	last, m := done[len(done)-1], t.workload.Metrics[0]
+	line := fmt.Sprintf("%-*s  %-*s ", workloadWidth(p.workloads), t.workload.Name, contenderWidth(p.contenders), last.contender)
+	if last.err != nil {
+		return line + "failed: " + last.err.Error()
 	}
-	if err != nil {
-		r.Fail(s.name, w.Name, round, err)
-		say += "failed: " + err.Error()
-	} else {
-		r.Add(s.name, w.Name, round, values)
-		say += fmt.Sprintf("%8.*f %s", w.Metrics[0].Digits, values[0], w.Metrics[0].Unit)
-	}
-	if _, err := fmt.Fprintln(p.Progress, say); err != nil {
-		return fmt.Errorf("print the progress: %w", err)
-	}
-	return nil
+	return line + fmt.Sprintf("%8.*f %s", m.Digits, last.values[0], m.Unit)
 }
 
 // measureOnce runs a workload in the contender's lab, or in a temporary lab if the workload has a scenario.

@@ -7,5 +7,5 @@
 // is incremented when a field changes its meaning, but not when a field is added.
 //
 // The package starts no goroutines, and a Report is not safe for concurrent use. The package must not import other
-// packages of this module, except internal/text/columns.
+// packages of this module, except bench/internal/stats and internal/text/columns.
 package report

@@ -52,11 +52,13 @@ type Wire struct {
 
 // Method describes how the results were measured.
 type Method struct {
-	Rounds   int      `json:"rounds"`
+	Rounds   int      `json:"rounds"`           // with Precision, of the workload that had the most
 	Duration float64  `json:"duration_seconds"` // of each measurement
 	Warmup   float64  `json:"warmup_seconds"`   // unmeasured traffic before each measurement
 	Quiet    float64  `json:"quiet_seconds"`    // idle time before the first measurement
 	Notes    []string `json:"notes"`            // the procedure, and what the results include
+	// Precision is the share that Report.Precision should reach for each workload; 0 = the number of rounds was fixed.
+	Precision float64 `json:"precision,omitempty"`
 }
 
 // Contender is one way to join two hosts.
