@@ -32,9 +32,10 @@ type Client struct {
 
 // Check returns an error if a load is outside the limits.
 func Check(l *overlaydv1.BenchLoad) error {
-	hasFlows := l.GetKind() == overlaydv1.BenchLoad_KIND_TCP || l.GetKind() == overlaydv1.BenchLoad_KIND_LOADED_ROUND_TRIP
+	isTrial := l.GetKind() == overlaydv1.BenchLoad_KIND_PACKET_RATE
+	hasFlows := isTrial || l.GetKind() == overlaydv1.BenchLoad_KIND_TCP || l.GetKind() == overlaydv1.BenchLoad_KIND_LOADED_ROUND_TRIP
 	switch d, warmup := l.GetDuration().AsDuration(), l.GetWarmup().AsDuration(); {
-	case l.GetKind() < overlaydv1.BenchLoad_KIND_TCP || l.Kind > overlaydv1.BenchLoad_KIND_LOADED_ROUND_TRIP:
+	case l.GetKind() < overlaydv1.BenchLoad_KIND_TCP || l.Kind > overlaydv1.BenchLoad_KIND_PACKET_RATE:
 		return errors.New("the kind of load is missing or unknown")
 	case d <= 0 || warmup < 0 || d > maxLoadTime-warmup:
 		return fmt.Errorf("a duration of %v after a warm-up of %v is out of range: give at most %v for both together",
@@ -43,6 +44,8 @@ func Check(l *overlaydv1.BenchLoad) error {
 		return fmt.Errorf("%d flows are out of range: give 1 to %d", l.Flows, maxTCPFlows)
 	case l.Kind == overlaydv1.BenchLoad_KIND_UDP && (l.Size < MinUDP || l.Size > maxUDP):
 		return fmt.Errorf("a payload of %d bytes is out of range: give %d to %d", l.Size, MinUDP, maxUDP)
+	case isTrial && (l.Size < trialHeaderLen || l.Size > maxUDP):
+		return fmt.Errorf("a payload of %d bytes is out of range: give %d to %d", l.Size, trialHeaderLen, maxUDP)
 	case l.Rate != 0 && !(l.Rate >= 1e4 && l.Rate <= 1e13):
 		return fmt.Errorf("a rate of %g b/s is out of range: give 10 kb/s to 10 Tb/s, or 0 for no limit", l.Rate)
 	}
@@ -57,7 +60,7 @@ func (c Client) Run(ctx context.Context, l *overlaydv1.BenchLoad) (*overlaydv1.M
 	run := map[overlaydv1.BenchLoad_Kind]func(context.Context, *overlaydv1.BenchLoad, *overlaydv1.MeasureResponse) error{
 		overlaydv1.BenchLoad_KIND_TCP: c.bulk, overlaydv1.BenchLoad_KIND_UDP: c.datagrams,
 		overlaydv1.BenchLoad_KIND_ROUND_TRIP: c.roundTrips, overlaydv1.BenchLoad_KIND_CONNECT: c.connections,
-		overlaydv1.BenchLoad_KIND_LOADED_ROUND_TRIP: c.loadedRoundTrips,
+		overlaydv1.BenchLoad_KIND_LOADED_ROUND_TRIP: c.loadedRoundTrips, overlaydv1.BenchLoad_KIND_PACKET_RATE: c.trial,
 	}[l.Kind]
 	res := new(overlaydv1.MeasureResponse)
 	return res, c.From.Do(func() error { return run(ctx, l, res) })

@@ -3,6 +3,7 @@ package load
 import (
 	"runtime"
 	"sync"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -25,6 +26,12 @@ func direct(call uintptr, fd int, b []byte) (int, error) {
 		return 0, errno
 	}
 	return int(n), nil
+}
+
+// directSleep sleeps for d or until a signal comes. Go's timers would round d up to a millisecond. The caller has called addProcessor.
+func directSleep(d time.Duration) {
+	t := unix.NsecToTimespec(int64(d))
+	_, _, _ = unix.RawSyscall(unix.SYS_NANOSLEEP, uintptr(unsafe.Pointer(&t)), 0, 0)
 }
 
 var processors sync.Mutex

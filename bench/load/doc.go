@@ -13,7 +13,8 @@
 // Each function runs one measurement and waits for its goroutines before it returns. Measurements may run concurrently.
 // TCP starts a sender and a receiver per flow and direction, and a watchdog for stalled transfers. UDP starts a sender
 // and receives on the caller's goroutine. Sweep and RoundTrip start an echo server. Rush starts a server and a client
-// per namespace. Blocking calls wake every 50 ms to check the context.
+// per namespace. A trial of the packet rate starts a sender for every second core, up to 8.
+// Blocking calls wake every 50 ms to check the context.
 //
 // Linux only. The daemon imports this package, so it must not import the rest of bench.
 package load

@@ -45,6 +45,15 @@ func (b *batch) send(fd, n int) (int, error) {
 	return int(got), nil
 }
 
+// offer is send for a caller that has called addProcessor. It does not wait for room in the socket's buffer.
+func (b *batch) offer(fd, n int) error {
+	_, _, errno := unix.RawSyscall6(unix.SYS_SENDMMSG, uintptr(fd), uintptr(unsafe.Pointer(&b.msgs[0])), uintptr(n), unix.MSG_DONTWAIT, 0, 0)
+	if errno != 0 {
+		return errno
+	}
+	return nil
+}
+
 // sendEach is send with a call for each datagram.
 func (b *batch) sendEach(fd, n int) (int, error) {
 	for i := range n {
@@ -68,6 +77,19 @@ func (b *batch) receive(fd int) (int, error) {
 		return 0, errno
 	}
 	return int(got), nil
+}
+
+// receiveQueued is receive without the wait. b.msgs[i].len is the whole length of a datagram, also if its buffer is shorter.
+func (b *batch) receiveQueued(fd int) (int, error) {
+	const flags = unix.MSG_DONTWAIT | unix.MSG_TRUNC
+	got, _, errno := unix.RawSyscall6(unix.SYS_RECVMMSG, uintptr(fd), uintptr(unsafe.Pointer(&b.msgs[0])), batchLen, flags, 0, 0)
+	switch {
+	case errno == 0:
+		return int(got), nil
+	case errno == unix.EAGAIN:
+		return 0, nil
+	}
+	return 0, errno
 }
 
 // receiveOne waits for a datagram and then reads it: two calls for each.

@@ -3,6 +3,7 @@ package load
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -41,6 +42,9 @@ type Latency struct {
 
 // responseTimeout is the timeout for a TCP handshake or response.
 const responseTimeout = 5 * time.Second
+
+// errClosed means that the other end has closed a connection in an orderly way.
+var errClosed = errors.New("receive: the connection was closed")
 
 // udpTimeout is the time after which a UDP request counts as lost.
 const udpTimeout = 500 * time.Millisecond
@@ -179,7 +183,7 @@ func readAll(ctx context.Context, read transfer, fd int, b []byte, timeout time.
 		n, err := read(fd, b)
 		switch {
 		case err == nil && n == 0:
-			return fmt.Errorf("receive: the connection was closed")
+			return errClosed
 		case err == nil:
 			b = b[n:]
 		case !again(err):

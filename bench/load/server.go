@@ -111,7 +111,7 @@ func (s *Server) serve(ctx context.Context, fd int) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*maxLoadTime) // the reset may get lost
 	defer cancel()
-	if h.Kind == overlaydv1.BenchLoad_KIND_UDP {
+	if h.Kind == overlaydv1.BenchLoad_KIND_UDP || h.Kind == overlaydv1.BenchLoad_KIND_PACKET_RATE {
 		s.udpInUse.Lock()
 		defer s.udpInUse.Unlock()
 	}
@@ -134,6 +134,8 @@ func (s *Server) serve(ctx context.Context, fd int) {
 		_ = answer(ctx, fd, roundTripSize)
 	case overlaydv1.BenchLoad_KIND_UDP:
 		s.count(ctx, fd, h)
+	case overlaydv1.BenchLoad_KIND_PACKET_RATE:
+		s.countTrial(ctx, fd, h)
 	}
 }
 

@@ -158,7 +158,7 @@ type stream struct {
 	table  *crc32.Table
 	sent   atomic.Int64 // total sent; -1 until the sender finishes
 	result UDPResult
-	seen   []uint64 // a bit for each sequence number received
+	seen   sequenceSet
 
 	highest []uint64 // highest sequence number received, per flow
 }
@@ -302,7 +302,7 @@ func (s *stream) countReceived(b *batch, n int) {
 		case !ok:
 			s.result.Corrupt++
 			continue
-		case s.mark(seq):
+		case s.seen.mark(seq):
 			s.result.Duplicate++
 			continue
 		}
@@ -325,13 +325,16 @@ func (s *stream) check(b []byte, flags int32) (uint64, bool) {
 	return seq, seq < s.result.Received+maxGap
 }
 
+// sequenceSet has a bit for each sequence number that was received.
+type sequenceSet []uint64
+
 // mark records a sequence number and reports whether it is a duplicate.
-func (s *stream) mark(seq uint64) bool {
+func (s *sequenceSet) mark(seq uint64) bool {
 	word, bit := int(seq/bits.UintSize), uint64(1)<<(seq%bits.UintSize)
-	for word >= len(s.seen) {
-		s.seen = append(s.seen, 0)
+	for word >= len(*s) {
+		*s = append(*s, 0)
 	}
-	before := s.seen[word]&bit != 0
-	s.seen[word] |= bit
+	before := (*s)[word]&bit != 0
+	(*s)[word] |= bit
 	return before
 }

@@ -31,6 +31,7 @@ const (
 	BenchLoad_KIND_ROUND_TRIP        BenchLoad_Kind = 3 // 64 bytes each way over TCP, one at a time
 	BenchLoad_KIND_CONNECT           BenchLoad_Kind = 4 // connections with one request each, one at a time
 	BenchLoad_KIND_LOADED_ROUND_TRIP BenchLoad_Kind = 5 // KIND_ROUND_TRIP beside KIND_TCP; the fields for TCP describe the bulk transfer
+	BenchLoad_KIND_PACKET_RATE       BenchLoad_Kind = 6 // one trial of a search for the packet rate: paced UDP, in batches and on several flows
 )
 
 // Enum value maps for BenchLoad_Kind.
@@ -42,6 +43,7 @@ var (
 		3: "KIND_ROUND_TRIP",
 		4: "KIND_CONNECT",
 		5: "KIND_LOADED_ROUND_TRIP",
+		6: "KIND_PACKET_RATE",
 	}
 	BenchLoad_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":       0,
@@ -50,6 +52,7 @@ var (
 		"KIND_ROUND_TRIP":        3,
 		"KIND_CONNECT":           4,
 		"KIND_LOADED_ROUND_TRIP": 5,
+		"KIND_PACKET_RATE":       6,
 	}
 )
 
@@ -423,7 +426,7 @@ type BenchLoad struct {
 	Kind              BenchLoad_Kind         `protobuf:"varint,1,opt,name=kind,proto3,enum=overlayd.v1.BenchLoad_Kind" json:"kind,omitempty"`
 	Duration          *durationpb.Duration   `protobuf:"bytes,2,opt,name=duration,proto3" json:"duration,omitempty"`                                            // at most 30 s with the warm-up
 	Warmup            *durationpb.Duration   `protobuf:"bytes,3,opt,name=warmup,proto3" json:"warmup,omitempty"`                                                // TCP: before the duration; UDP: its start, in which the CPU is not watched
-	Flows             uint32                 `protobuf:"varint,4,opt,name=flows,proto3" json:"flows,omitempty"`                                                 // TCP only; 1 to 64
+	Flows             uint32                 `protobuf:"varint,4,opt,name=flows,proto3" json:"flows,omitempty"`                                                 // TCP and KIND_PACKET_RATE; 1 to 64
 	Size              uint32                 `protobuf:"varint,5,opt,name=size,proto3" json:"size,omitempty"`                                                   // UDP payload, or the MSS of TCP
 	Rate              float64                `protobuf:"fixed64,6,opt,name=rate,proto3" json:"rate,omitempty"`                                                  // payload bits a second of TCP or UDP; 0 = no limit
 	CongestionControl string                 `protobuf:"bytes,7,opt,name=congestion_control,json=congestionControl,proto3" json:"congestion_control,omitempty"` // empty = the host's
@@ -518,6 +521,7 @@ type MeasureResponse struct {
 	RoundTrips    []float64              `protobuf:"fixed64,4,rep,packed,name=round_trips,json=roundTrips,proto3" json:"round_trips,omitempty"` // microseconds; element i is the quantile i/1000
 	Sender        *BenchCPU              `protobuf:"bytes,5,opt,name=sender,proto3" json:"sender,omitempty"`                                    // TCP, and since 0.6.0 UDP
 	Receiver      *BenchCPU              `protobuf:"bytes,6,opt,name=receiver,proto3" json:"receiver,omitempty"`
+	Trial         *BenchTrial            `protobuf:"bytes,7,opt,name=trial,proto3" json:"trial,omitempty"` // the only result of KIND_PACKET_RATE; absent if the receiver is older than 0.6.0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -594,6 +598,90 @@ func (x *MeasureResponse) GetReceiver() *BenchCPU {
 	return nil
 }
 
+func (x *MeasureResponse) GetTrial() *BenchTrial {
+	if x != nil {
+		return x.Trial
+	}
+	return nil
+}
+
+// BenchTrial counts the datagrams of a load of KIND_PACKET_RATE.
+type BenchTrial struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Sent           uint64                 `protobuf:"varint,1,opt,name=sent,proto3" json:"sent,omitempty"`         // including those that the sender's kernel refused
+	Received       uint64                 `protobuf:"varint,2,opt,name=received,proto3" json:"received,omitempty"` // each counted once
+	Overflow       uint64                 `protobuf:"varint,3,opt,name=overflow,proto3" json:"overflow,omitempty"` // reached the receiver's socket, which was full
+	SendSeconds    float64                `protobuf:"fixed64,4,opt,name=send_seconds,json=sendSeconds,proto3" json:"send_seconds,omitempty"`
+	ArrivalSeconds float64                `protobuf:"fixed64,5,opt,name=arrival_seconds,json=arrivalSeconds,proto3" json:"arrival_seconds,omitempty"` // at least this time passed between the first arrival and the last
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *BenchTrial) Reset() {
+	*x = BenchTrial{}
+	mi := &file_overlayd_v1_bench_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BenchTrial) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BenchTrial) ProtoMessage() {}
+
+func (x *BenchTrial) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_v1_bench_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BenchTrial.ProtoReflect.Descriptor instead.
+func (*BenchTrial) Descriptor() ([]byte, []int) {
+	return file_overlayd_v1_bench_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *BenchTrial) GetSent() uint64 {
+	if x != nil {
+		return x.Sent
+	}
+	return 0
+}
+
+func (x *BenchTrial) GetReceived() uint64 {
+	if x != nil {
+		return x.Received
+	}
+	return 0
+}
+
+func (x *BenchTrial) GetOverflow() uint64 {
+	if x != nil {
+		return x.Overflow
+	}
+	return 0
+}
+
+func (x *BenchTrial) GetSendSeconds() float64 {
+	if x != nil {
+		return x.SendSeconds
+	}
+	return 0
+}
+
+func (x *BenchTrial) GetArrivalSeconds() float64 {
+	if x != nil {
+		return x.ArrivalSeconds
+	}
+	return 0
+}
+
 // BenchCPU is the CPU use of a whole host during a measurement.
 type BenchCPU struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -605,7 +693,7 @@ type BenchCPU struct {
 
 func (x *BenchCPU) Reset() {
 	*x = BenchCPU{}
-	mi := &file_overlayd_v1_bench_proto_msgTypes[6]
+	mi := &file_overlayd_v1_bench_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -617,7 +705,7 @@ func (x *BenchCPU) String() string {
 func (*BenchCPU) ProtoMessage() {}
 
 func (x *BenchCPU) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_bench_proto_msgTypes[6]
+	mi := &file_overlayd_v1_bench_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -630,7 +718,7 @@ func (x *BenchCPU) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BenchCPU.ProtoReflect.Descriptor instead.
 func (*BenchCPU) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_bench_proto_rawDescGZIP(), []int{6}
+	return file_overlayd_v1_bench_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *BenchCPU) GetCores() []float64 {
@@ -694,7 +782,7 @@ const file_overlayd_v1_bench_proto_rawDesc = "" +
 	"\x0eMeasureRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x1c\n" +
 	"\tcontender\x18\x02 \x01(\tR\tcontender\x12*\n" +
-	"\x04load\x18\x03 \x01(\v2\x16.overlayd.v1.BenchLoadR\x04load\"\x90\x03\n" +
+	"\x04load\x18\x03 \x01(\v2\x16.overlayd.v1.BenchLoadR\x04load\"\xa7\x03\n" +
 	"\tBenchLoad\x12/\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1b.overlayd.v1.BenchLoad.KindR\x04kind\x125\n" +
 	"\bduration\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\bduration\x121\n" +
@@ -702,14 +790,15 @@ const file_overlayd_v1_bench_proto_rawDesc = "" +
 	"\x05flows\x18\x04 \x01(\rR\x05flows\x12\x12\n" +
 	"\x04size\x18\x05 \x01(\rR\x04size\x12\x12\n" +
 	"\x04rate\x18\x06 \x01(\x01R\x04rate\x12-\n" +
-	"\x12congestion_control\x18\a \x01(\tR\x11congestionControl\"{\n" +
+	"\x12congestion_control\x18\a \x01(\tR\x11congestionControl\"\x91\x01\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\f\n" +
 	"\bKIND_TCP\x10\x01\x12\f\n" +
 	"\bKIND_UDP\x10\x02\x12\x13\n" +
 	"\x0fKIND_ROUND_TRIP\x10\x03\x12\x10\n" +
 	"\fKIND_CONNECT\x10\x04\x12\x1a\n" +
-	"\x16KIND_LOADED_ROUND_TRIP\x10\x05\"\xd0\x01\n" +
+	"\x16KIND_LOADED_ROUND_TRIP\x10\x05\x12\x14\n" +
+	"\x10KIND_PACKET_RATE\x10\x06\"\xff\x01\n" +
 	"\x0fMeasureResponse\x12\x12\n" +
 	"\x04rate\x18\x01 \x01(\x01R\x04rate\x12\x12\n" +
 	"\x04sent\x18\x02 \x01(\x04R\x04sent\x12\x12\n" +
@@ -717,7 +806,15 @@ const file_overlayd_v1_bench_proto_rawDesc = "" +
 	"\vround_trips\x18\x04 \x03(\x01R\n" +
 	"roundTrips\x12-\n" +
 	"\x06sender\x18\x05 \x01(\v2\x15.overlayd.v1.BenchCPUR\x06sender\x121\n" +
-	"\breceiver\x18\x06 \x01(\v2\x15.overlayd.v1.BenchCPUR\breceiver\":\n" +
+	"\breceiver\x18\x06 \x01(\v2\x15.overlayd.v1.BenchCPUR\breceiver\x12-\n" +
+	"\x05trial\x18\a \x01(\v2\x17.overlayd.v1.BenchTrialR\x05trial\"\xa4\x01\n" +
+	"\n" +
+	"BenchTrial\x12\x12\n" +
+	"\x04sent\x18\x01 \x01(\x04R\x04sent\x12\x1a\n" +
+	"\breceived\x18\x02 \x01(\x04R\breceived\x12\x1a\n" +
+	"\boverflow\x18\x03 \x01(\x04R\boverflow\x12!\n" +
+	"\fsend_seconds\x18\x04 \x01(\x01R\vsendSeconds\x12'\n" +
+	"\x0farrival_seconds\x18\x05 \x01(\x01R\x0earrivalSeconds\":\n" +
 	"\bBenchCPU\x12\x14\n" +
 	"\x05cores\x18\x01 \x03(\x01R\x05cores\x12\x18\n" +
 	"\abusiest\x18\x02 \x01(\x01R\abusiest2\xa2\x01\n" +
@@ -738,7 +835,7 @@ func file_overlayd_v1_bench_proto_rawDescGZIP() []byte {
 }
 
 var file_overlayd_v1_bench_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_overlayd_v1_bench_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_overlayd_v1_bench_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_overlayd_v1_bench_proto_goTypes = []any{
 	(BenchLoad_Kind)(0),         // 0: overlayd.v1.BenchLoad.Kind
 	(*OpenBenchRequest)(nil),    // 1: overlayd.v1.OpenBenchRequest
@@ -747,33 +844,35 @@ var file_overlayd_v1_bench_proto_goTypes = []any{
 	(*MeasureRequest)(nil),      // 4: overlayd.v1.MeasureRequest
 	(*BenchLoad)(nil),           // 5: overlayd.v1.BenchLoad
 	(*MeasureResponse)(nil),     // 6: overlayd.v1.MeasureResponse
-	(*BenchCPU)(nil),            // 7: overlayd.v1.BenchCPU
-	nil,                         // 8: overlayd.v1.BenchHost.OffloadsEntry
-	nil,                         // 9: overlayd.v1.BenchHost.MtusEntry
-	nil,                         // 10: overlayd.v1.BenchHost.FailuresEntry
-	(*durationpb.Duration)(nil), // 11: google.protobuf.Duration
+	(*BenchTrial)(nil),          // 7: overlayd.v1.BenchTrial
+	(*BenchCPU)(nil),            // 8: overlayd.v1.BenchCPU
+	nil,                         // 9: overlayd.v1.BenchHost.OffloadsEntry
+	nil,                         // 10: overlayd.v1.BenchHost.MtusEntry
+	nil,                         // 11: overlayd.v1.BenchHost.FailuresEntry
+	(*durationpb.Duration)(nil), // 12: google.protobuf.Duration
 }
 var file_overlayd_v1_bench_proto_depIdxs = []int32{
 	3,  // 0: overlayd.v1.OpenBenchResponse.sender:type_name -> overlayd.v1.BenchHost
 	3,  // 1: overlayd.v1.OpenBenchResponse.receiver:type_name -> overlayd.v1.BenchHost
-	8,  // 2: overlayd.v1.BenchHost.offloads:type_name -> overlayd.v1.BenchHost.OffloadsEntry
-	9,  // 3: overlayd.v1.BenchHost.mtus:type_name -> overlayd.v1.BenchHost.MtusEntry
-	10, // 4: overlayd.v1.BenchHost.failures:type_name -> overlayd.v1.BenchHost.FailuresEntry
+	9,  // 2: overlayd.v1.BenchHost.offloads:type_name -> overlayd.v1.BenchHost.OffloadsEntry
+	10, // 3: overlayd.v1.BenchHost.mtus:type_name -> overlayd.v1.BenchHost.MtusEntry
+	11, // 4: overlayd.v1.BenchHost.failures:type_name -> overlayd.v1.BenchHost.FailuresEntry
 	5,  // 5: overlayd.v1.MeasureRequest.load:type_name -> overlayd.v1.BenchLoad
 	0,  // 6: overlayd.v1.BenchLoad.kind:type_name -> overlayd.v1.BenchLoad.Kind
-	11, // 7: overlayd.v1.BenchLoad.duration:type_name -> google.protobuf.Duration
-	11, // 8: overlayd.v1.BenchLoad.warmup:type_name -> google.protobuf.Duration
-	7,  // 9: overlayd.v1.MeasureResponse.sender:type_name -> overlayd.v1.BenchCPU
-	7,  // 10: overlayd.v1.MeasureResponse.receiver:type_name -> overlayd.v1.BenchCPU
-	1,  // 11: overlayd.v1.BenchService.OpenBench:input_type -> overlayd.v1.OpenBenchRequest
-	4,  // 12: overlayd.v1.BenchService.Measure:input_type -> overlayd.v1.MeasureRequest
-	2,  // 13: overlayd.v1.BenchService.OpenBench:output_type -> overlayd.v1.OpenBenchResponse
-	6,  // 14: overlayd.v1.BenchService.Measure:output_type -> overlayd.v1.MeasureResponse
-	13, // [13:15] is the sub-list for method output_type
-	11, // [11:13] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	12, // 7: overlayd.v1.BenchLoad.duration:type_name -> google.protobuf.Duration
+	12, // 8: overlayd.v1.BenchLoad.warmup:type_name -> google.protobuf.Duration
+	8,  // 9: overlayd.v1.MeasureResponse.sender:type_name -> overlayd.v1.BenchCPU
+	8,  // 10: overlayd.v1.MeasureResponse.receiver:type_name -> overlayd.v1.BenchCPU
+	7,  // 11: overlayd.v1.MeasureResponse.trial:type_name -> overlayd.v1.BenchTrial
+	1,  // 12: overlayd.v1.BenchService.OpenBench:input_type -> overlayd.v1.OpenBenchRequest
+	4,  // 13: overlayd.v1.BenchService.Measure:input_type -> overlayd.v1.MeasureRequest
+	2,  // 14: overlayd.v1.BenchService.OpenBench:output_type -> overlayd.v1.OpenBenchResponse
+	6,  // 15: overlayd.v1.BenchService.Measure:output_type -> overlayd.v1.MeasureResponse
+	14, // [14:16] is the sub-list for method output_type
+	12, // [12:14] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_overlayd_v1_bench_proto_init() }
@@ -787,7 +886,7 @@ func file_overlayd_v1_bench_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_overlayd_v1_bench_proto_rawDesc), len(file_overlayd_v1_bench_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   10,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
