@@ -292,7 +292,7 @@ func (v *overview) once(ctx context.Context, hosts hostPair, o *report.Overview,
 	case overlaydv1.BenchLoad_KIND_TCP, overlaydv1.BenchLoad_KIND_LOADED_ROUND_TRIP:
 		req.CongestionControl = cmp.Or(l.congestion, v.Congestion)
 		req.Flows, req.Size = uint32(l.flows), uint32(size-tcpHeaders) // the MSS gets the underlay past a hop that drops ICMP
-	case overlaydv1.BenchLoad_KIND_UDP:
+	case overlaydv1.BenchLoad_KIND_UDP, overlaydv1.BenchLoad_KIND_PACKET_RATE:
 		payload = cmp.Or(l.size, size-udpHeaders)
 		req.Size, packet = uint32(payload), payload+udpHeaders
 		limit = min(limit, cmp.Or(l.maxRate, limit))
@@ -304,6 +304,10 @@ func (v *overview) once(ctx context.Context, hosts hostPair, o *report.Overview,
 	if !math.IsInf(limit, 1) {
 		req.Rate = limit * efficiency
 	}
+	if l.isPacketRate() {
+		result, err := searchRate(ctx, hosts, c.name, req)
+		return l.valuesOf(sample{load: req, search: result}), err
+	}
 	res, err := hosts.measure(ctx, c.name, req)
 	if err != nil {
 		return nil, err
@@ -314,9 +318,5 @@ func (v *overview) once(ctx context.Context, hosts hostPair, o *report.Overview,
 	if l.kind == overlaydv1.BenchLoad_KIND_TCP && c.group == "" && c.wire.name == v.wires[0].name {
 		o.LinkRate = max(o.LinkRate, res.Rate/efficiency/1e9)
 	}
-	var values []float64
-	for _, value := range l.values {
-		values = append(values, value(sample{req, res}))
-	}
-	return values, nil
+	return l.valuesOf(sample{load: req, MeasureResponse: res}), nil
 }

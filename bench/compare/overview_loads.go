@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/overlayd/overlayd/bench/internal/ratesearch"
 	"github.com/overlayd/overlayd/bench/report"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
@@ -53,6 +54,7 @@ type loadSpec struct {
 type sample struct {
 	load *overlaydv1.BenchLoad
 	*overlaydv1.MeasureResponse
+	search ratesearch.Result // replaces the response for the packet rate
 }
 
 func (s sample) lostPercent() float64 { return 100 * float64(s.Lost) / float64(max(1, s.Sent)) }
@@ -66,6 +68,13 @@ func (s sample) cpu(side int) *overlaydv1.BenchCPU {
 func (l *loadSpec) add(m report.Metric, value func(sample) float64) {
 	m.Compared = m.Compared || m.Headline != ""
 	l.Metrics, l.values = append(l.Metrics, m), append(l.values, value)
+}
+
+func (l *loadSpec) valuesOf(s sample) (values []float64) {
+	for _, value := range l.values {
+		values = append(values, value(s))
+	}
+	return values
 }
 
 // headline reports whether the summary shows a metric of the workload.
@@ -83,7 +92,8 @@ func overviewLoads(separate bool, congestion string) []loadSpec {
 	for _, size := range []int{64, 256, 512, 1024, 4096, 0} {
 		all = append(all, sizeLoad(size))
 	}
-	return append(all, loadedLoad(cmp.Or(congestion, loadedCongestion)))
+	all = append(all, loadedLoad(cmp.Or(congestion, loadedCongestion)))
+	return append(all, packetRateLoads()...)
 }
 
 func bulkLoad(flows int, separate bool) loadSpec {
