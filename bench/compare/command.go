@@ -47,6 +47,7 @@ type settings struct {
 	json, html, to         string
 	quick, check, overview bool
 	loaded, local          bool
+	packetRate             bool
 	rival                  string
 	wires                  []string
 	rate                   bitRate
@@ -89,6 +90,8 @@ func Command() *cobra.Command {
 		"card, a NIC with offloads; rss, the same with several receive queues; and vm, which lacks tunnel and UDP segmentation offload")
 	f.BoolVar(&s.loaded, "loaded", false, "with --to and --overview: also measure latency under load from a bulk flow, which uses "+
 		loadedCongestion+" unless you give --congestion-control")
+	f.BoolVar(&s.packetRate, "packet-rate", false,
+		"with --to and --overview: also search for the highest packet rate without loss at each frame size, after RFC 2544")
 	f.BoolVar(&s.local, "local-paths", false,
 		"with --overview: also measure egress, a published port and two containers of one host, beside a plain bridge")
 	f.StringVar(&s.rival, "rival", rivalNone, "with --overview: compare the encrypted network with the tunnel of this `name`: "+
@@ -173,6 +176,8 @@ func (s *settings) applyMode(f *pflag.FlagSet) error {
 		return errors.New("--wires and --loaded have no effect in the full matrix: add --overview, or leave them out")
 	} else if f.Changed("local-paths") || f.Changed("rival") {
 		return errors.New("--local-paths and --rival have no effect in the full matrix: add --overview, or leave them out")
+	} else if f.Changed("packet-rate") {
+		return errors.New("--packet-rate has no effect in the full matrix: add --overview, or leave it out")
 	}
 	if i := slices.IndexFunc(ignored, f.Changed); i >= 0 {
 		return fmt.Errorf("--%s has no effect %s: leave it out", ignored[i], mode)

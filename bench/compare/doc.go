@@ -12,6 +12,8 @@
 // cluster. A lab can repeat them on a second wire. For nodes, the daemons send the traffic (cmd/internal/apiserver/hostbench), and
 // bottleneck.go says what limits the result.
 //
+// packetrate*.go add the search for the packet rate without loss, which bench/internal/ratesearch steers.
+//
 // In a lab, an overview can add groups of two contenders. overview_local.go compares egress, a published port and one host with a
 // plain bridge (bridge.go). rival*.go compare the encrypted network with WireGuard or Nebula.
 //

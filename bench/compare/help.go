@@ -11,14 +11,18 @@ import (
 func describeChoice() string {
 	var out strings.Builder
 	width := contenderWidth(contenders())
-	var loads []string
+	var loads, rates []string
 	for _, l := range overviewLoads(true, "") {
-		if l.Name != loadedWorkload {
+		switch {
+		case l.isPacketRate():
+			rates = append(rates, l.Name)
+		case l.Name != loadedWorkload:
 			loads = append(loads, l.Name)
 		}
 	}
-	fmt.Fprintf(&out, "With --to and --overview, the contenders are %s.\nTheir workloads are %s.\n--loaded adds %s.\n\n",
+	fmt.Fprintf(&out, "With --to and --overview, the contenders are %s.\nTheir workloads are %s.\n--loaded adds %s.\n",
 		contenderNames(overviewContenders()), strings.Join(loads, ", "), loadedWorkload)
+	fmt.Fprintf(&out, "--packet-rate adds %s.\n\n", strings.Join(rates, ", "))
 	out.WriteString("Contenders of the full matrix; those with a star are the default:\n")
 	for _, c := range contenders() {
 		star := " "

@@ -114,12 +114,18 @@ func newOverview(ctx context.Context, s *settings) (_ *overview, err error) {
 	if s.loaded && len(names) > 0 {
 		names = append(slices.Clip(names), loadedWorkload)
 	}
+	if s.packetRate {
+		names = withPacketRates(names)
+	}
 	v.loads, err = chooseNamed("workload", overviewLoads(!s.overview, v.Congestion), names, func(l loadSpec) string { return l.Name })
 	if err != nil {
 		return nil, err
 	}
 	if !s.loaded && len(names) == 0 {
 		v.leaveOut(loadedWorkload)
+	}
+	if !s.packetRate && len(names) == 0 {
+		v.loads = slices.DeleteFunc(v.loads, loadSpec.isPacketRate)
 	}
 	if rival != nil {
 		v.addRival(rival)
@@ -155,6 +161,10 @@ func (v *overview) length() string {
 // seconds estimates the time of the rounds that --rounds asks for.
 func (v *overview) seconds() (sum float64) {
 	for _, l := range v.loads {
+		if l.isPacketRate() {
+			sum += searchSeconds(v.Duration)
+			continue
+		}
 		sum += l.share*v.Duration.Seconds() + 0.02
 		if l.flows > 0 {
 			sum += v.Warmup.Seconds()
@@ -189,6 +199,7 @@ func (v *overview) run(ctx context.Context, hosts hostPair) (*report.Report, err
 			"buffer, so it may lose less than iperf3. "+
 			"Round trips are whole ones, as with sockperf --full-rtt, which otherwise prints half.",
 	)
+	r.Method.Notes = append(r.Method.Notes, v.packetRateNotes()...)
 	r.Warnings = append(r.Warnings, v.warnings...)
 	r.Summarise()
 	hosts.conclude(r)
@@ -249,7 +260,7 @@ func (v *overview) runs(c *contender, l *loadSpec) bool {
 		return slices.Contains(localWorkloads(), l.Name)
 	}
 	inSizeSweep := c.rival == nil && c.wire.name == v.wires[0].name
-	return inSizeSweep || l.headline()
+	return inSizeSweep || l.headline() || l.isPacketRate()
 }
 
 // turnLine returns one line of progress for a whole turn, with the contenders in the order of the tables.

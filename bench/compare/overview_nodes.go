@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -78,6 +79,9 @@ func (p *nodePair) open(ctx context.Context, r *report.Report) (map[string]int, 
 	}
 	if len(mtus) == 0 {
 		return nil, errors.New(strings.Join(r.Warnings, " "))
+	}
+	if err := p.checkPacketRate(ctx, r, slices.Min(slices.Collect(maps.Keys(mtus)))); err != nil {
+		return nil, err
 	}
 	start := fmt.Sprintf("measuring from %s to %s for %s; Ctrl-C stops it", from.Node, to.Node, p.view.length())
 	_, err := fmt.Fprintln(p.view.Progress, strings.Join(append(p.missingOffloads(), start), "\n"))

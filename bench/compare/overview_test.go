@@ -41,6 +41,7 @@ func TestModeRefusals(t *testing.T) {
 		"--precision 5% --time-limit 0":          "no time to measure",
 		"--to h2 --precision 5% --time-limit 1h": "--to allows",
 		"--loaded":                               "add --overview",
+		"--packet-rate":                          "add --overview",
 		"--wires vm":                             "add --overview",
 		"--to h2 --wires vm":                     "--wires has no effect with --to",
 		"--overview --wires veth":                `no wire "veth": choose from card, vm`,

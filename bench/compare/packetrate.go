@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -22,19 +24,32 @@ const (
 	rateFlows = 16
 	// trialShare is the length of a trial, as a share of --duration.
 	trialShare = 0.2
-	// usualTrials is about how many trials a search takes. It only serves the estimate of a run's time.
-	usualTrials = 7
 	// A search offers no less than leastRate frames a second. A load may have no less than leastBitRate.
 	leastRate, leastBitRate = 100, 1e4
 )
 
 // errOldReceiver means that the other host does not know the trials of the packet rate.
-var errOldReceiver = errors.New("the overlayd of the other host is too old for it. Upgrade it to 0.6.0 or later and restart it")
+var errOldReceiver = errors.New("the receiver does not count trials: upgrade the other host to 0.6.0 or later")
 
 // packetRateLoads returns a search for each frame size of RFC 2544, section 9.1. The largest frame is the one that fills the MTU.
 func packetRateLoads() (all []loadSpec) {
 	for _, frame := range []int{64, 128, 256, 512, 1024, 1280, 0} {
 		all = append(all, packetRateLoad(frame))
+	}
+	return all
+}
+
+// withPacketRates adds all frame sizes to the workloads that the user has named, unless those include a size. No names mean all.
+func withPacketRates(names []string) []string {
+	if len(names) == 0 {
+		return nil
+	}
+	all := slices.Clone(names)
+	for _, l := range packetRateLoads() {
+		if slices.Contains(names, l.Name) {
+			return names
+		}
+		all = append(all, l.Name)
 	}
 	return all
 }
@@ -70,6 +85,26 @@ func (l *loadSpec) addLimit(name report.RateLimit, limit ratesearch.Limit) {
 }
 
 func (l loadSpec) isPacketRate() bool { return l.kind == overlaydv1.BenchLoad_KIND_PACKET_RATE }
+
+func trialTime(duration time.Duration) time.Duration {
+	return time.Duration(trialShare * float64(duration))
+}
+
+// searchSeconds estimates the time of a search that the path limits. Other searches end after one trial.
+func searchSeconds(duration time.Duration) float64 {
+	const trials, pause = 5, 0.1
+	return trials * (trialTime(duration).Seconds() + pause)
+}
+
+// packetRateNotes returns the method of the packet rate, if the run measures it.
+func (v *overview) packetRateNotes() []string {
+	if !slices.ContainsFunc(v.loads, loadSpec.isPacketRate) {
+		return nil
+	}
+	return []string{fmt.Sprintf("The packet rate is searched to %g %% in each round, with trials of %v and %d UDP flows in one direction. "+
+		"RFC 2544 asks for trials of 60 s, which meet more rare losses and may give a lower rate.",
+		100*ratesearch.Resolution, trialTime(v.Duration), rateFlows)}
+}
 
 // searchRate runs the trials of one search. The rate of the load is the highest that it may offer.
 func searchRate(ctx context.Context, hosts hostPair, contender string, l *overlaydv1.BenchLoad) (ratesearch.Result, error) {

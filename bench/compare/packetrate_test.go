@@ -83,7 +83,8 @@ func TestPacketRateLimits(t *testing.T) {
 }
 
 func TestPacketRateSizes(t *testing.T) {
-	v := rateOverview(t, settings{packetRate: true, rate: 1e6, Options: Options{Workloads: []string{"rate-64"}}})
+	v := rateOverview(t, settings{packetRate: true, rate: 1e6, Options: Options{Workloads: []string{oneFlow}}})
+	v.leaveOut(oneFlow)
 	r := measureRates(t, v, &ratePair{sender: 1e6, path: 1e6, receiver: 1e6})
 	var frames []float64
 	for _, w := range r.Workloads {
@@ -94,6 +95,9 @@ func TestPacketRateSizes(t *testing.T) {
 	}
 	if slices.ContainsFunc(rateOverview(t, settings{}).loads, loadSpec.isPacketRate) {
 		t.Error("a run searches without being asked to")
+	}
+	if v := rateOverview(t, settings{packetRate: true, Options: Options{Workloads: []string{"rate-mtu"}}}); len(v.loads) != 1 {
+		t.Errorf("a run with one frame size has %d workloads", len(v.loads))
 	}
 }
 

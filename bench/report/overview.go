@@ -73,6 +73,9 @@ func (r *Report) sections() (all []section) {
 		s.Rows, s.Verdict = r.summary(contenders, r.headlines(), subject, baseline)
 		all = append(all, s)
 	}
+	if s := r.rateSection(); s != nil {
+		all = append(all, *s)
+	}
 	for _, g := range r.groups() {
 		all = append(all, r.groupSection(g))
 	}

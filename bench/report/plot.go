@@ -266,6 +266,7 @@ func (r *Report) plots() (bars, lines []*plot) {
 	} else { // the distributions of two wires stay side by side
 		lines = append(lines, r.sweep())
 	}
+	lines = append(lines, r.rateCurves())
 	missing := func(p *plot) bool { return p == nil }
 	return slices.DeleteFunc(bars, missing), slices.DeleteFunc(lines, missing)
 }

@@ -134,6 +134,8 @@ type Result struct {
 	Max       float64  `json:"max"`
 	Ratio     *Ratio   `json:"ratio,omitempty"` // nil if the baseline is missing or zero
 	Samples   []Sample `json:"samples"`         // in the order of the rounds
+	// Limit is what limited a packet rate without loss. Other results have none.
+	Limit RateLimit `json:"limit,omitempty"`
 }
 
 // Sample is the value from one round. A failed round has no sample.

@@ -42,7 +42,7 @@ func (r *Report) Summarise() {
 	}
 	for i := range r.Results {
 		res := &r.Results[i]
-		res.Ratio = nil
+		res.Ratio, res.Limit = nil, r.rateLimit(res)
 		c, m := r.contender(res.Contender), r.metric(res.Workload, res.Metric)
 		if c == nil || m == nil || !m.Compared {
 			continue

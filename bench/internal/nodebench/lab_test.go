@@ -43,6 +43,13 @@ func must(t testing.TB, err error) {
 
 // up starts a lab whose hosts have a router and network cards between them. change may be nil.
 func up(t testing.TB, change func(*testbed.Scenario)) *lab {
+	daemon, err := programtest.Path("overlayd")
+	must(t, err)
+	return upWith(t, daemon, change)
+}
+
+// upWith is up with the path of another daemon.
+func upWith(t testing.TB, daemon string, change func(*testbed.Scenario)) *lab {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root")
 	}
@@ -58,8 +65,6 @@ networks:
 	if change != nil {
 		change(&sc)
 	}
-	daemon, err := programtest.Path("overlayd")
-	must(t, err)
 	l := &lab{t: t}
 	l.overlayctl, err = programtest.Path("overlayctl")
 	must(t, err)
