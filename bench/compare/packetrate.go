@@ -61,9 +61,9 @@ func packetRateLoad(frame int) loadSpec {
 		l.size = frame - frameHeaders
 		l.Name, l.About = fmt.Sprintf("rate-%d", frame), fmt.Sprintf("the highest rate without loss of frames of %d bytes", frame)
 	}
-	l.add(report.Metric{Name: report.LosslessMetric, Title: "NO LOSS k/s", Unit: "k/s", Better: report.More, Compared: true},
+	l.add(report.Metric{Name: report.LosslessMetric, Title: "NO LOSS k/s", Unit: "k/s", Better: report.More, Compared: true, Digits: 1},
 		func(s sample) float64 { return s.search.Lossless / 1e3 })
-	l.add(report.Metric{Name: report.PeakMetric, Title: "PEAK k/s", Unit: "k/s", Better: report.More, Compared: true},
+	l.add(report.Metric{Name: report.PeakMetric, Title: "PEAK k/s", Unit: "k/s", Better: report.More, Compared: true, Digits: 1},
 		func(s sample) float64 { return s.search.Highest / 1e3 })
 	l.add(report.Metric{Name: report.FrameMetric, Title: "FRAME", Unit: "bytes", Better: report.More},
 		func(s sample) float64 { return float64(s.load.Size + frameHeaders) })
@@ -92,7 +92,7 @@ func trialTime(duration time.Duration) time.Duration {
 
 // searchSeconds estimates the time of a search that the path limits. Other searches end after one trial.
 func searchSeconds(duration time.Duration) float64 {
-	const trials, pause = 5, 0.1
+	const trials, pause = 7, 0.1
 	return trials * (trialTime(duration).Seconds() + pause)
 }
 

@@ -32,8 +32,8 @@ func (l RateLimit) Metric() string { return "limited_by_" + string(l) }
 // limitNotes explains the limits that are not the path.
 func limitNotes() []limitNote {
 	return []limitNote{
-		{SenderLimit, "The generator could not send faster, so the path may carry more. " +
-			"The generator's cores also run the sending half of the path, and in a lab most of the rest."},
+		{SenderLimit, "The generator did not reach the offered rate, so the path may carry more. " +
+			"Its cores also run other programs and the sending half of the path, and in a lab most of the rest."},
 		{ReceiverLimit, "The receiver's socket overflowed while the path lost nothing, so the path may carry more."},
 		{OfferLimit, "Nothing was lost at --rate, or at 1.2 times what TCP has reached, so the path may carry more."},
 	}

@@ -104,27 +104,27 @@ type Result struct {
 
 // Conclude returns the result of the trials of a search that has ended.
 func Conclude(trials []Trial) Result {
-	r := Result{Limit: limit(bounds(trials))}
+	var r Result
 	for _, t := range trials {
 		r.Highest = max(r.Highest, t.receiveRate())
 		if t.passed() {
 			r.Lossless = max(r.Lossless, t.receiveRate())
 		}
 	}
+	r.Limit = r.limit(bounds(trials))
 	return r
 }
 
-func limit(passed, failed *Trial) Limit {
-	if passed != nil {
-		queued := passed.receiveRate() < passed.sendRate()*(1-shortfall)
-		if queued {
-			return Path
-		}
-		if passed.sendRate() < passed.Offered*(1-shortfall) {
-			return Sender
-		}
-	}
+func (r Result) limit(passed, failed *Trial) Limit {
+	queued := passed != nil && fallsShort(passed.receiveRate(), passed.sendRate())
+	senderLagged := passed != nil && fallsShort(passed.sendRate(), passed.Offered)
+	// A sender that lagged has cost nothing if the result is all that arrived under overload.
+	saturated := failed != nil && !fallsShort(r.Lossless, r.Highest)
 	switch {
+	case queued:
+		return Path
+	case senderLagged && !saturated:
+		return Sender
 	case failed == nil:
 		return Ceiling
 	case failed.pathLost():
@@ -132,3 +132,5 @@ func limit(passed, failed *Trial) Limit {
 	}
 	return Receiver
 }
+
+func fallsShort(rate, of float64) bool { return rate < of*(1-shortfall) }

@@ -121,3 +121,17 @@ func TestAnyOutcome(t *testing.T) {
 		}
 	}
 }
+
+// TestLaggingSender has a sender that other programs keep from its rate.
+func TestLaggingSender(t *testing.T) {
+	trial := func(offered float64, sent, received uint64) Trial {
+		return Trial{Offered: offered, Sent: sent, Received: received, SendSeconds: 1}
+	}
+	overload, lagging := trial(math.Inf(1), 3000, 1000), trial(1050, 600, 600)
+	if got := Conclude([]Trial{overload, trial(1000, 700, 700), lagging}); got != (Result{700, 1000, Sender}) {
+		t.Errorf("no trial has come near the path's rate: %+v", got)
+	}
+	if got := Conclude([]Trial{overload, trial(1000, 990, 990), lagging}); got != (Result{990, 1000, Path}) {
+		t.Errorf("one trial has reached the path's rate: %+v", got)
+	}
+}
