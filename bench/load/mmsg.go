@@ -47,7 +47,8 @@ func (b *batch) send(fd, n int) (int, error) {
 
 // offer is send for a caller that has called addProcessor. It does not wait for room in the socket's buffer.
 func (b *batch) offer(fd, n int) error {
-	_, _, errno := unix.RawSyscall6(unix.SYS_SENDMMSG, uintptr(fd), uintptr(unsafe.Pointer(&b.msgs[0])), uintptr(n), unix.MSG_DONTWAIT, 0, 0)
+	const flags = unix.MSG_DONTWAIT
+	_, _, errno := unix.RawSyscall6(unix.SYS_SENDMMSG, uintptr(fd), uintptr(unsafe.Pointer(&b.msgs[0])), uintptr(n), flags, 0, 0)
 	if errno != 0 {
 		return errno
 	}
