@@ -144,6 +144,7 @@ func runTrial(ctx context.Context, hosts hostPair, contender string, l *overlayd
 		return ratesearch.Trial{}, errors.New("the sender has sent nothing")
 	}
 	return ratesearch.Trial{
-		Offered: rate, Sent: t.Sent, Received: t.Received, Overflow: t.Overflow, SendSeconds: t.SendSeconds, ArrivalSeconds: t.ArrivalSeconds,
+		Offered: rate, Sent: t.Sent, Received: t.Received, Overflow: t.Overflow,
+		SendSeconds: t.SendSeconds, ArrivalSeconds: t.ArrivalSeconds,
 	}, nil
 }

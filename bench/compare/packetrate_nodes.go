@@ -34,8 +34,8 @@ func (p *nodePair) checkPacketRate(ctx context.Context, r *report.Report, conten
 	default:
 		return nil // the rounds report any other failure
 	}
-	tooOld := fmt.Sprintf("the packet rate was not measured: the overlayd of %s is too old for it. Upgrade it to 0.6.0 or later and restart it",
-		old)
+	tooOld := fmt.Sprintf("the packet rate was not measured: the overlayd of %s is too old for it. "+
+		"Upgrade it to 0.6.0 or later and restart it", old)
 	v.loads = slices.DeleteFunc(v.loads, loadSpec.isPacketRate)
 	if len(v.loads) == 0 {
 		return errors.New(tooOld)
