@@ -207,7 +207,7 @@ func (e *evidence) core(workload string) (found bool) {
 		return false
 	}
 	h := e.hosts[side]
-	cores := e.median(overlaydName, workload, cpuPerGB+sides[side]) * e.median(overlaydName, workload, throughput) / 8
+	cores := e.median(overlaydName, workload, busyCores+sides[side])
 	fix := "Use a larger MTU if the network carries jumbo frames. Otherwise only more or faster cores help."
 	if device := printable.Shell(h.Device); workload == oneFlow {
 		fix = "One flow stays on one core: use several connections, or a larger MTU."

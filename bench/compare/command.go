@@ -45,6 +45,7 @@ const defaultTimeLimit = 5 * time.Minute
 type settings struct {
 	Options
 	json, html, to         string
+	csv                    string
 	quick, check, overview bool
 	loaded, local          bool
 	packetRate             bool
@@ -114,6 +115,7 @@ func Command() *cobra.Command {
 		fmt.Sprintf("%d round of %v after a warm-up of %v, as a smoke test", quickPace.rounds, quickPace.duration, quickPace.warmup))
 	f.StringVar(&s.json, "json", "", "write the results to this `file`")
 	f.StringVar(&s.html, "html", "", "write a self-contained page with plots to this `file`")
+	f.StringVar(&s.csv, "csv", "", "write a row for each result, with its ratios and intervals, to this `file`")
 	f.BoolVar(&s.check, "check", false, "exit with 1 if a floor or limit of the full matrix is missed or not measured")
 	f.StringVar(&s.Overlayd, "overlayd", "", "`path` of the daemon for labs (default: overlayd beside this program, else in $PATH)")
 	f.StringVar(&s.Overlayctl, "overlayctl", "", "`path` of the program that creates the clusters of labs (default: this one)")
@@ -209,7 +211,7 @@ func commandLine(cmd *cobra.Command) string {
 	line := cmd.CommandPath()
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		switch value := strings.Trim(f.Value.String(), "[]"); {
-		case slices.Contains([]string{"socket", "json", "html", "overlayd", "overlayctl"}, f.Name):
+		case slices.Contains([]string{"socket", "json", "html", "csv", "overlayd", "overlayctl"}, f.Name):
 		case f.NoOptDefVal == "":
 			line += " --" + f.Name + " " + printable.Shell(value)
 		case value == f.NoOptDefVal:
@@ -224,15 +226,18 @@ func (s *settings) run(ctx context.Context, cmd *cobra.Command, measure func(con
 	var r *report.Report
 	data, dataErr := createResult(s.json)
 	page, pageErr := createResult(s.html)
-	err := cmp.Or(dataErr, pageErr, distinct(s.json, s.html))
+	sheet, sheetErr := createResult(s.csv)
+	err := cmp.Or(dataErr, pageErr, sheetErr,
+		distinct(s.json, "--html", s.html), distinct(s.json, "--csv", s.csv), distinct(s.html, "--csv", s.csv))
 	if err == nil {
 		r, err = measure(ctx)
 	}
 	if r == nil {
-		return errors.Join(err, data.discard(), page.discard())
+		return errors.Join(err, data.discard(), page.discard(), sheet.discard())
 	}
 	r.Command = commandLine(cmd)
-	err = errors.Join(err, data.write(r.Encode), page.write(func(w io.Writer) error { return r.HTML(w, nil) }), r.Print(cmd.OutOrStdout()))
+	html := func(w io.Writer) error { return r.HTML(w, nil) }
+	err = errors.Join(err, data.write(r.Encode), page.write(html), sheet.write(r.CSV), r.Print(cmd.OutOrStdout()))
 	if n := len(r.Failures); n > 0 {
 		err = errors.Join(err, fmt.Errorf("%d measurements failed; see \"Not measured\" in the output", n))
 	}

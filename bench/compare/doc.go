@@ -4,7 +4,8 @@
 // A contender is one way to connect two hosts: overlayd, the kernel's vxlan device, or no encapsulation. Each has its
 // own lab of two network namespaces joined by a veth pair. Traffic runs between the hosts or between containers on
 // them. A workload is one kind of traffic with a few metrics. Each round runs every workload with all contenders in
-// turn, so both sides of a ratio are measured within seconds. All labs stay up for the whole run, which keeps startup,
+// a random order, so both sides of a ratio are measured within seconds. rounds.go has that loop for every kind of run.
+// All labs stay up for the whole run, which keeps startup,
 // address resolution and learning out of the measurements. The CPU use of the idle labs is reported too. A workload
 // that needs another topology gets a temporary lab for each measurement.
 //
@@ -16,6 +17,8 @@
 //
 // In a lab, an overview can add groups of two contenders. overview_local.go compares egress, a published port and one host with a
 // plain bridge (bridge.go). rival*.go compare the encrypted network with WireGuard or Nebula.
+//
+// cpu_cost.go subtracts the idle CPU time, and decides when other programs make a figure unreliable.
 //
 // The full matrix also records each daemon's idle CPU time and its peak memory in each workload.
 //

@@ -61,7 +61,11 @@ func setUpEgress(containers int) func(*contenderLab) error {
 
 // egressBridge returns the baseline's bridge in the lab of egressScenario.
 func (s *contenderLab) egressBridge() plainBridge {
-	return plainBridge{host: s.lab.Hosts()[0], subnet: subnetOf(networkVNI)}
+	b := plainBridge{host: s.lab.Hosts()[0], subnet: subnetOf(networkVNI)}
+	if s.isLocal() {
+		b.mtu = localMTU
+	}
+	return b
 }
 
 // egressBulk returns a workload of bulk TCP between a container and an external host.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -83,6 +84,7 @@ type overview struct {
 	loads      []loadSpec
 	groups     []report.Group
 	warnings   []string // about groups that were asked for and left out
+	idle       idleUse
 }
 
 // newOverview checks the flags.
@@ -150,6 +152,11 @@ func (v *overview) request(kind overlaydv1.BenchLoad_Kind, share float64) *overl
 	}
 }
 
+// packetWarmup returns for how long UDP flows before the hosts watch their cores. A generator needs some time to start.
+func (v *overview) packetWarmup() time.Duration {
+	return min(max(v.Warmup, 100*time.Millisecond), maxSlowStart)
+}
+
 // length says how long the run will take.
 func (v *overview) length() string {
 	if v.Precision > 0 {
@@ -161,16 +168,23 @@ func (v *overview) length() string {
 // seconds estimates the time of the rounds that --rounds asks for.
 func (v *overview) seconds() (sum float64) {
 	for _, l := range v.loads {
-		if l.isPacketRate() {
-			sum += searchSeconds(v.Duration)
-			continue
+		one := l.share*v.Duration.Seconds() + 0.02
+		if l.flows > 0 || l.needsIdle {
+			one += v.Warmup.Seconds()
 		}
-		sum += l.share*v.Duration.Seconds() + 0.02
-		if l.flows > 0 {
-			sum += v.Warmup.Seconds()
+		if l.isPacketRate() {
+			one = searchSeconds(v.Duration)
+		}
+		for _, c := range v.contenders {
+			if v.runs(&c, &l) {
+				sum += one
+			}
 		}
 	}
-	return sum * float64(v.Rounds) * float64(len(v.contenders))
+	if slices.ContainsFunc(v.loads, func(l loadSpec) bool { return l.needsIdle }) {
+		sum += (v.Warmup + v.Duration).Seconds()
+	}
+	return sum * float64(v.Rounds)
 }
 
 // run measures, and closes the hosts. As with Run, a report may come together with an error of the cleanup.
@@ -192,7 +206,8 @@ func (v *overview) run(ctx context.Context, hosts hostPair) (*report.Report, err
 	r.Method.Duration, r.Method.Warmup = v.Duration.Seconds(), v.Warmup.Seconds()
 	r.Method.Notes = append(r.Method.Notes,
 		fmt.Sprintf("Bulk TCP is measured for %v after a warm-up of %v. The other workloads are shorter.", v.Duration, v.Warmup),
-		"CPU time is that of the whole machine, including the traffic generator and all other programs.",
+		"CPU time is that of the whole machine with the traffic generator, less what the machine used without traffic in the same round.",
+		"Tables show medians. Ratios and costs are trimmed means of paired rounds.",
 		"Bulk TCP writes 256 KB at a time, as iperf3 -l 256K does. "+
 			"With its default of 128 KB, iperf3 is slower where the CPU is the limit.",
 		"The two ends of UDP and of idle round trips stay on different cores, as with iperf3 -A or taskset. The UDP receiver has an 8 MB "+
@@ -218,9 +233,12 @@ func (v *overview) measure(ctx context.Context, hosts hostPair, r *report.Report
 	for _, l := range loads {
 		r.Workloads = append(r.Workloads, l.Workload)
 	}
-	rounds := schedule{Options: v.Options, line: turnLine}
+	rounds := schedule{Options: v.Options, line: turnLine, order: rand.Perm}
 	for _, l := range loads {
-		measure := func(ctx context.Context, _ int, name string) ([]float64, error) {
+		measure := func(ctx context.Context, round int, name string) ([]float64, error) {
+			if err := v.measureIdle(ctx, hosts, r, round, name, &l); err != nil {
+				return nil, err
+			}
 			c := &v.contenders[slices.IndexFunc(v.contenders, func(c contender) bool { return c.name == name })]
 			return v.once(ctx, hosts, r.Overview, c, mtus[name], &l)
 		}
@@ -260,7 +278,8 @@ func (v *overview) runs(c *contender, l *loadSpec) bool {
 		return slices.Contains(localWorkloads(), l.Name)
 	}
 	inSizeSweep := c.rival == nil && c.wire.name == v.wires[0].name
-	return inSizeSweep || l.headline() || l.isPacketRate()
+	hasCost := l.needsIdle && c.wire.name == v.wires[0].name
+	return inSizeSweep || hasCost || l.headline() || l.isPacketRate()
 }
 
 // turnLine returns one line of progress for a whole turn, with the contenders in the order of the tables.
@@ -272,11 +291,14 @@ func turnLine(t *turn, done []outcome) string {
 	line := fmt.Sprintf("%-9s %-4s", t.workload.Name, m.Unit)
 	for _, name := range t.contenders {
 		o := done[slices.IndexFunc(done, func(o outcome) bool { return o.contender == name })]
-		if o.err != nil {
+		switch {
+		case o.err != nil:
 			line += fmt.Sprintf("  %s failed", name)
-			continue
+		case math.IsNaN(o.values[0]):
+			line += fmt.Sprintf("  %s unknown", name)
+		default:
+			line += fmt.Sprintf("  %s %.*f", name, m.Digits, o.values[0])
 		}
-		line += fmt.Sprintf("  %s %.*f", name, m.Digits, o.values[0])
 	}
 	return line
 }
@@ -306,6 +328,9 @@ func (v *overview) once(ctx context.Context, hosts hostPair, o *report.Overview,
 	case overlaydv1.BenchLoad_KIND_UDP, overlaydv1.BenchLoad_KIND_PACKET_RATE:
 		payload = cmp.Or(l.size, size-udpHeaders)
 		req.Size, packet = uint32(payload), payload+udpHeaders
+		if l.needsIdle { // see load.CPUWindow
+			req.Warmup, req.Duration = durationpb.New(v.packetWarmup()), durationpb.New(v.packetWarmup()+req.Duration.AsDuration())
+		}
 		limit = min(limit, cmp.Or(l.maxRate, limit))
 		if o.LinkRate > 0 {
 			limit = min(limit, max(1e5, l.linkShare*o.LinkRate*1e9))
@@ -329,5 +354,5 @@ func (v *overview) once(ctx context.Context, hosts hostPair, o *report.Overview,
 	if l.kind == overlaydv1.BenchLoad_KIND_TCP && c.group == "" && c.wire.name == v.wires[0].name {
 		o.LinkRate = max(o.LinkRate, res.Rate/efficiency/1e9)
 	}
-	return l.valuesOf(sample{load: req, MeasureResponse: res}), nil
+	return l.valuesOf(sample{load: req, MeasureResponse: res, idle: v.idle.MeasureResponse}), nil
 }

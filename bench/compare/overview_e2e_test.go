@@ -40,9 +40,11 @@ func TestOverview(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v\n%s%s", err, progress, out)
 	}
-	summary := out[strings.LastIndex(out, "\n\n")+2:]
-	if strings.Count(summary, "\n") != 10 || strings.Contains(summary, " - ") || regexp.MustCompile(`.{101}`).MatchString(out) {
-		t.Errorf("want a complete summary of ten lines, and 100 columns:\n%s", out)
+	// On a busy machine, the CPU time may be unreliable or have no ratio.
+	const costs, medians = `(  \w+ +\d +\d+ \[\d+, \d+\] +[-\d.]+ \[.*\n){4}`, `(  \w+( +[\d.]+\*?){7}\n){5}`
+	complete := regexp.MustCompile(`\+CPU s/GB\n` + costs + `(?s:.*)UDP kpps\n` + medians + `  overlayd/kernel.*\n.*\n.*\n +verdict`)
+	if !complete.MatchString(out) || regexp.MustCompile(`.{101}`).MatchString(out) {
+		t.Errorf("want complete costs and medians, and 100 columns:\n%s", out)
 	}
 	if again, _, err := bench(t, "show", data); err != nil || again != out {
 		t.Errorf("show: %v\n%s", err, again)

@@ -25,6 +25,9 @@ const (
 	connectWorkload   = "new-conn"
 )
 
+// packetWorkload measures the CPU time of a packet.
+const packetWorkload = "udp-cpu"
+
 // loadedWorkload measures latency under load. An overview runs it only on request.
 const loadedWorkload = "rtt-tcp-busy"
 
@@ -43,6 +46,7 @@ type loadSpec struct {
 	kind       overlaydv1.BenchLoad_Kind
 	share      float64 // of --duration
 	only       string  // the only contender; "" = all
+	needsIdle  bool    // a metric subtracts the idle CPU time
 	flows      int
 	congestion string // of the TCP flows, if it is not that of the run
 	size       int    // UDP payload; 0 = what fills the MTU
@@ -54,7 +58,8 @@ type loadSpec struct {
 type sample struct {
 	load *overlaydv1.BenchLoad
 	*overlaydv1.MeasureResponse
-	search ratesearch.Result // replaces the response for the packet rate
+	search ratesearch.Result           // replaces the response for the packet rate
+	idle   *overlaydv1.MeasureResponse // of the same round, if the workload needs it
 }
 
 func (s sample) lostPercent() float64 { return 100 * float64(s.Lost) / float64(max(1, s.Sent)) }
@@ -63,6 +68,10 @@ func (s sample) gigabits() float64    { return s.Rate / 1e9 }
 
 func (s sample) cpu(side int) *overlaydv1.BenchCPU {
 	return []*overlaydv1.BenchCPU{s.Sender, s.Receiver}[side]
+}
+
+func (s sample) idleCPU(side int) *overlaydv1.BenchCPU {
+	return []*overlaydv1.BenchCPU{s.idle.GetSender(), s.idle.GetReceiver()}[side]
 }
 
 func (l *loadSpec) add(m report.Metric, value func(sample) float64) {
@@ -92,7 +101,7 @@ func overviewLoads(separate bool, congestion string) []loadSpec {
 	for _, size := range []int{64, 256, 512, 1024, 4096, 0} {
 		all = append(all, sizeLoad(size))
 	}
-	all = append(all, loadedLoad(cmp.Or(congestion, loadedCongestion)))
+	all = append(all, packetCPULoad(separate), loadedLoad(cmp.Or(congestion, loadedCongestion)))
 	return append(all, packetRateLoads()...)
 }
 
@@ -105,26 +114,35 @@ func bulkLoad(flows int, separate bool) loadSpec {
 	}
 	l.add(report.Metric{Name: throughput, Title: "Gb/s", Unit: "Gb/s", Better: report.More, Digits: 2, Headline: headline}, sample.gigabits)
 	l.add(report.Metric{Name: "retransmitted", Title: "RETRANSMITTED %", Unit: "%", Better: report.Less, Digits: 2}, sample.lostPercent)
-	machines := []struct{ suffix, title, headline string }{{"", "CPU s/GB", "CPU s/GB"}}
-	if separate {
-		machines = []struct{ suffix, title, headline string }{
-			{sides[0], "sender CPU s/GB", "TX CPU s/GB"}, {sides[1], "receiver CPU s/GB", "RX CPU s/GB"},
-		}
+	cost := cpuCost{
+		report.Metric{Name: cpuPerGB, Title: "CPU s/GB", Unit: "CPU seconds per 10^9 bytes", Better: report.Less, Digits: 3, Optional: true},
+		func(s sample) float64 { return s.Rate / 8e9 },
 	}
-	for side, m := range machines {
-		cpu := report.Metric{Name: cpuPerGB + m.suffix, Title: m.title, Unit: "CPU seconds per 10^9 bytes", Better: report.Less, Digits: 3}
-		if flows > 1 {
-			cpu.Headline = m.headline
-		}
-		l.add(cpu, func(s sample) (seconds float64) {
-			for _, share := range s.cpu(side).GetCores() {
-				seconds += share / (s.Rate / 8e9)
-			}
-			return seconds
-		})
-		l.add(report.Metric{Name: busiestCore + m.suffix, Title: "BUSIEST CORE %", Unit: "%", Better: report.Less},
+	if flows > 1 {
+		cost.Headline = cost.Title
+	}
+	for side, suffix := range machineSuffixes(separate) {
+		l.addCPU(cost, side, separate)
+		l.add(report.Metric{Name: busiestCore + suffix, Title: "BUSIEST CORE %", Unit: "%", Better: report.Less},
 			func(s sample) float64 { return 100 * s.cpu(side).GetBusiest() })
 	}
+	l.addCores(separate)
+	return l
+}
+
+// packetCPULoad has datagrams, because TCP passes most of the stack in packets of 64 KB. A daemon before 0.6.0 does not watch its
+// cores for UDP, so the metrics are optional.
+func packetCPULoad(separate bool) loadSpec {
+	l := loadSpec{kind: overlaydv1.BenchLoad_KIND_UDP, share: 0.6, size: 64, linkShare: 1}
+	l.Name, l.About = packetWorkload, "CPU time for a received UDP datagram with 64 bytes of payload, one datagram a system call"
+	cost := cpuCost{
+		report.Metric{Name: cpuPerPacket, Title: "CPU ns/packet", Unit: "ns", Better: report.Less, Compared: true, Optional: true},
+		func(s sample) float64 { return s.Rate / 1e9 },
+	}
+	for side := range machineSuffixes(separate) {
+		l.addCPU(cost, side, separate)
+	}
+	l.addCores(separate)
 	return l
 }
 

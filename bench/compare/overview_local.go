@@ -22,6 +22,10 @@ const (
 // localContainers is the number of containers in the lab of a local path.
 const localContainers = 2
 
+// localMTU is the MTU that overlayd gives the containers of a lab. The plain bridge gets it too, or its ratios would show the
+// cost of the MTU and not that of the path.
+const localMTU = 1500 - vxlanOverhead
+
 // localWorkloads returns the workloads of the local paths. The others would more than double their time.
 func localWorkloads() []string { return []string{oneFlow, roundTripWorkload, connectWorkload} }
 
@@ -50,7 +54,7 @@ func (v *overview) addLocalPaths() {
 		}
 		overlayd := bridge
 		overlayd.name, overlayd.about, overlayd.kind = g.Subject, "containers on an overlayd network", testbed.Overlayd
-		g.Title += ", beside a plain bridge with masquerade"
+		g.Title += ", beside a plain bridge with masquerade and the same MTU"
 		v.contenders = append(v.contenders, bridge, overlayd)
 		v.groups = append(v.groups, g)
 	}

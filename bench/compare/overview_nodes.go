@@ -22,7 +22,7 @@ import (
 const (
 	defaultPort, defaultKernelPort = 7800, 7801
 	// maxNodeRun leaves a margin to the 15 minutes after which the daemons end a session.
-	maxNodeRun = 10 * time.Minute
+	maxNodeRun = 12 * time.Minute
 	// slowStart is the warm-up in round trips that TCP gets on a long path, and maxSlowStart its limit.
 	slowStart, maxSlowStart = 20, 3 * time.Second
 )

@@ -25,7 +25,7 @@ func TestModeRefusals(t *testing.T) {
 		"--overview --check":                     "--check has no effect",
 		"--to h2 --overview":                     "--overview has no effect with --to",
 		"--to=":                                  "--to is empty",
-		"--to h2 --rounds 100":                   "--to allows 10",
+		"--to h2 --rounds 100":                   "--to allows 12",
 		"--to h2 --duration 1m":                  "at most 30s",
 		"--to h2 --port 7801":                    "choose two ports",
 		"--to h2 --workloads table-1m":           "choose from tcp-1, tcp-4, rtt-tcp",
@@ -61,12 +61,14 @@ type recorder struct {
 }
 
 func (p *recorder) measure(_ context.Context, contender string, l *overlaydv1.BenchLoad) (*overlaydv1.MeasureResponse, error) {
-	p.loads[contender] = append(p.loads[contender], strings.TrimPrefix(l.Kind.String(), "KIND_")+":"+l.CongestionControl)
+	if l.Rate != idleRate {
+		p.loads[contender] = append(p.loads[contender], strings.TrimPrefix(l.Kind.String(), "KIND_")+":"+l.CongestionControl)
+	}
 	return &overlaydv1.MeasureResponse{Rate: 1e9, RoundTrips: []float64{1}}, nil
 }
 
 func TestOverviewChoice(t *testing.T) {
-	const summary, sweep = "TCP: TCP: ROUND_TRIP: CONNECT: UDP:", " UDP: UDP: UDP: UDP:"
+	const summary, sweep = "TCP: TCP: ROUND_TRIP: CONNECT: UDP:", " UDP: UDP: UDP: UDP: UDP:"
 	for _, c := range []struct {
 		wires, workloads, congestion string
 		loaded                       bool
@@ -180,9 +182,9 @@ func TestBottlenecks(t *testing.T) {
 		r := &report.Report{Workloads: []report.Workload{bulkLoad(1, true).Workload, bulkLoad(4, true).Workload}}
 		for name, v := range map[string]float64{underlayName: c.underlay, overlaydName: c.four, encryptedName: c.slow} {
 			r.Contenders = append(r.Contenders, report.Contender{Name: name})
-			r.Add(name, fourFlows, 1, []float64{v, 0, 1, 5, 1, c.busiest})
+			r.Add(name, fourFlows, 1, []float64{v, 0, 1, 5, 1, c.busiest, 0.1, 0, 1, 0})
 		}
-		r.Add(overlaydName, oneFlow, 1, []float64{c.one, 0, 1, 5, 1, c.busiest})
+		r.Add(overlaydName, oneFlow, 1, []float64{c.one, 0, 1, 5, 1, c.busiest, 0.1, 0, 1, 0})
 		r.Summarise()
 		c.host.PathMtu = cmp.Or(c.host.PathMtu, 1500)
 		var got []string
@@ -203,7 +205,7 @@ func TestLossAndRateAreBottlenecks(t *testing.T) {
 		r := &report.Report{Contenders: []report.Contender{{Name: overlaydName}}, Workloads: []report.Workload{
 			bulkLoad(4, true).Workload, {Name: lossWorkload, Metrics: []report.Metric{{Name: lossMetric}}},
 		}}
-		r.Add(overlaydName, fourFlows, 1, []float64{0.038, 0, 1, 5, 1, 10})
+		r.Add(overlaydName, fourFlows, 1, []float64{0.038, 0, 1, 5, 1, 10, 0.1, 0, 0.1, 0})
 		r.Add(overlaydName, lossWorkload, 1, []float64{c.loss})
 		r.Summarise()
 		host := &overlaydv1.BenchHost{PathMtu: 1500}

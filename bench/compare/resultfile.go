@@ -32,12 +32,12 @@ func createResult(path string) (*resultFile, error) {
 	return &resultFile{f: f, old: old}, nil
 }
 
-// distinct returns an error if a page would overwrite a JSON file.
-func distinct(json, page string) error {
-	a, errA := os.Stat(json)
-	b, errB := os.Stat(page)
+// distinct returns an error if the file of a flag would overwrite another one with results.
+func distinct(results, flag, path string) error {
+	a, errA := os.Stat(results)
+	b, errB := os.Stat(path)
 	if errA == nil && errB == nil && a.Mode().IsRegular() && os.SameFile(a, b) {
-		return fmt.Errorf("--html would overwrite the results in %s: choose another file", json)
+		return fmt.Errorf("%s would overwrite the results in %s: choose another file", flag, results)
 	}
 	return nil
 }

@@ -3,7 +3,6 @@ package compare
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"time"
@@ -31,12 +30,13 @@ type schedule struct {
 	Options
 	turns []turn // in the order in which each round takes them
 	// line returns the progress after a measurement, or "" for none. done has the outcomes of the turn so far.
-	line func(t *turn, done []outcome) string
+	line  func(t *turn, done []outcome) string
+	order func(contenders int) []int // returns a random permutation
 }
 
 // run records the rounds in r, which must list the contenders and workloads. A failed measurement does not end it.
 func (s *schedule) run(ctx context.Context, r *report.Report) error {
-	start := time.Now()
+	start, disturbing := time.Now(), 0.0
 	for round, turns := 1, s.turns; len(turns) > 0; round++ {
 		roundStart := time.Now()
 		for i := range turns {
@@ -45,6 +45,7 @@ func (s *schedule) run(ctx context.Context, r *report.Report) error {
 			}
 		}
 		r.Method.Rounds = round
+		disturbing = markDisturbed(r) // an unreliable result needs no more rounds
 		turns = s.after(r, round, turns)
 		endOfNext := time.Since(start) + time.Since(roundStart)
 		if s.Precision > 0 && endOfNext > s.TimeLimit {
@@ -53,9 +54,13 @@ func (s *schedule) run(ctx context.Context, r *report.Report) error {
 	}
 	r.Method.Precision = s.Precision
 	r.Method.Notes = slices.Insert(r.Method.Notes, 0, s.describe(r.Method.Rounds))
-	r.Warnings = append(r.Warnings, s.missedPrecision(r)...)
+	r.Warnings = slices.Concat(r.Warnings, disturbedWarning(disturbing), s.missedPrecision(r))
 	return nil
 }
+
+// cautionRounds makes the first rounds aim at a narrower interval: at half the precision after this many. An interval that is narrow
+// early is often so by chance, and stopping there would make it miss the truth more often than it says.
+const cautionRounds = 12
 
 // after returns the turns that need another round.
 func (s *schedule) after(r *report.Report, round int, turns []turn) []turn {
@@ -65,14 +70,15 @@ func (s *schedule) after(r *report.Report, round int, turns []turn) []turn {
 	if s.Precision == 0 {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(turns), func(t turn) bool { return r.Precision(t.workload.Name) <= s.Precision })
+	aim := s.Precision * float64(round) / float64(round+cautionRounds)
+	return slices.DeleteFunc(slices.Clone(turns), func(t turn) bool { return r.Precision(t.workload.Name) <= aim })
 }
 
 // take measures the contenders of a turn in a random order. In a fixed order, what one measurement leaves behind would always
 // hit the same contender, and no interval would show that.
 func (s *schedule) take(ctx context.Context, r *report.Report, round int, t *turn) error {
 	var done []outcome
-	for _, i := range rand.Perm(len(t.contenders)) {
+	for _, i := range s.order(len(t.contenders)) {
 		o := outcome{contender: t.contenders[i]}
 		o.values, o.err = t.measure(ctx, round, o.contender)
 		if ctx.Err() != nil {

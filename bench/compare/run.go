@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"runtime"
 	"slices"
 	"time"
@@ -168,7 +169,7 @@ func (p *plan) measure(ctx context.Context, a *labSet, r *report.Report) error {
 		r.Contenders = append(r.Contenders, s.contender.entry())
 	}
 	b := idleLabs{labSet: a}
-	rounds := schedule{Options: p.Options, turns: p.turns(&b), line: p.line}
+	rounds := schedule{Options: p.Options, turns: p.turns(&b), line: p.line, order: rand.Perm}
 	if err := rounds.run(ctx, r); err != nil {
 		return err
 	}

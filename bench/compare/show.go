@@ -12,53 +12,79 @@ import (
 	"github.com/overlayd/overlayd/bench/report"
 )
 
+// showSettings are the flags of show.
+type showSettings struct {
+	chart     bool
+	html, csv string
+	threshold percent
+}
+
 func showCommand() *cobra.Command {
-	var chart bool
-	var page string
+	var s showSettings
 	cmd := &cobra.Command{
 		Use:   "show [OLD] FILE",
 		Short: "Show a run that --json has saved, or compare two runs",
-		Long: "Show a run that --json has saved. With two files, compare the second run with the first, and say\n" +
-			"which differences exceed the noise.",
+		Long: "Show a run that --json has saved. With two files, compare the second run with the first. Each result\n" +
+			"is better, worse, the same within 5 %, or unknown, by the 95 % confidence interval of its change.",
 		Example: "  overlayctl bench show bench.json\n  overlayctl bench show bench.json --html bench.html\n" +
-			"  overlayctl bench show before.json after.json",
+			"  overlayctl bench show before.json after.json --threshold 10%",
 		Args: func(_ *cobra.Command, args []string) error {
 			switch {
 			case len(args) < 1 || len(args) > 2:
 				return fmt.Errorf("show takes one JSON file or two, not %d", len(args))
-			case chart && (len(args) > 1 || page != ""):
-				return errors.New("--chart draws one run on standard output: leave out --html and the second file")
+			case s.chart && (len(args) > 1 || s.writesFiles()):
+				return errors.New("--chart draws one run on standard output: leave out --html, --csv and the second file")
+			case s.threshold > 0 && len(args) < 2:
+				return errors.New("--threshold compares two runs: give the old file and the new one")
 			}
 			return nil
 		},
-		RunE: func(cmd *cobra.Command, args []string) error {
-			var old, r *report.Report
-			for _, path := range args {
-				next, err := readReport(path)
-				if err := cmp.Or(err, distinct(path, page)); err != nil {
-					return err
-				}
-				old, r = r, next
-			}
-			switch out := cmd.OutOrStdout(); {
-			case chart:
-				return r.Chart(out)
-			case page != "":
-				file, err := createResult(page)
-				if err != nil {
-					return err
-				}
-				return file.write(func(w io.Writer) error { return r.HTML(w, old) })
-			case old != nil:
-				return r.PrintComparison(out, old)
-			default:
-				return r.Print(out)
-			}
-		},
+		RunE: func(cmd *cobra.Command, args []string) error { return s.run(cmd.OutOrStdout(), args) },
 	}
-	cmd.Flags().BoolVar(&chart, "chart", false, "print an SVG image instead of tables")
-	cmd.Flags().StringVar(&page, "html", "", "write a self-contained page with plots to this `file` instead of printing tables")
+	f := cmd.Flags()
+	f.BoolVar(&s.chart, "chart", false, "print an SVG image instead of tables")
+	f.StringVar(&s.html, "html", "", "write a self-contained page with plots to this `file` instead of printing tables")
+	f.StringVar(&s.csv, "csv", "", "write a row for each result to this `file` instead of printing tables")
+	f.Var(&s.threshold, "threshold",
+		"with two files: exit with 1 if a result is missing, or if its whole interval is worse by more than this, such as 10%")
 	return cmd
+}
+
+func (s *showSettings) writesFiles() bool { return s.html != "" || s.csv != "" }
+
+func (s *showSettings) run(out io.Writer, paths []string) error {
+	var old, r *report.Report
+	for _, path := range paths {
+		next, err := readReport(path)
+		if err := cmp.Or(err, distinct(path, "--html", s.html), distinct(path, "--csv", s.csv)); err != nil {
+			return err
+		}
+		old, r = r, next
+	}
+	if s.chart {
+		return r.Chart(out)
+	}
+	if old == nil {
+		return s.write(out, r.Print, func(w io.Writer) error { return r.HTML(w, nil) }, r.CSV)
+	}
+	c, err := r.Compare(old, float64(s.threshold))
+	if err != nil {
+		return err
+	}
+	return errors.Join(s.write(out, c.Print, c.HTML, c.CSV), c.Check())
+}
+
+// write writes the files that the flags name, or else prints the tables.
+func (s *showSettings) write(out io.Writer, tables, html, csv func(io.Writer) error) error {
+	if !s.writesFiles() {
+		return tables(out)
+	}
+	page, pageErr := createResult(s.html)
+	sheet, sheetErr := createResult(s.csv)
+	if err := cmp.Or(pageErr, sheetErr, distinct(s.html, "--csv", s.csv)); err != nil {
+		return errors.Join(err, page.discard(), sheet.discard())
+	}
+	return errors.Join(page.write(html), sheet.write(csv))
 }
 
 func readReport(path string) (*report.Report, error) {

@@ -5,130 +5,212 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"slices"
 	"strings"
+
+	"github.com/overlayd/overlayd/bench/internal/stats"
 )
 
-// The verdicts on a difference.
-const (
-	better    = "better"
-	worse     = "worse"
-	same      = "within the noise"
-	undecided = "one round: unknown"
-)
-
-// minNoise is the share of a result below which no difference counts, however steady the rounds were.
-const minNoise = 0.02
-
-// noise returns by how much two results may differ by chance: the 99 % bound of Welch's t-test. It needs two samples of each.
-func noise(a, b *Result) (_ float64, known bool) {
-	var variance, weights float64
-	for _, res := range []*Result{a, b} {
-		n, mean, squares := float64(len(res.Samples)), 0.0, 0.0
-		if n < 2 {
-			return 0, false
-		}
-		for _, s := range res.Samples {
-			mean += s.Value / n
-		}
-		for _, s := range res.Samples {
-			squares += (s.Value - mean) * (s.Value - mean)
-		}
-		ofMean := squares / (n - 1) / n
-		variance, weights = variance+ofMean, weights+ofMean*ofMean/(n-1)
-	}
-	t := 0.0
-	for i, quantile := range []float64{63.66, 9.92, 5.84, 4.60, 4.03, 3.71, 3.50, 3.36, 3.25, 3.17, 3.11, 3.05} { // by degrees of freedom
-		if i == 0 || variance*variance/weights >= float64(i)+0.5 {
-			t = quantile
-		}
-	}
-	return max(t*math.Sqrt(variance), minNoise*a.Median), true
+// Comparison is the difference between two runs.
+type Comparison struct {
+	old, new  *Report
+	threshold float64
+	changes   []change
 }
 
-// judge returns the verdict on b, compared with a.
-func judge(m *Metric, a, b *Result) string {
-	switch bound, known := noise(a, b); {
-	case !known:
-		return undecided
-	case math.Abs(b.Median-a.Median) <= bound:
-		return same
-	case (b.Median > a.Median) == (m.Better == More):
-		return better
-	}
-	return worse
+// change is one result of the old run, with the same result of the new one.
+type change struct {
+	contender, workload string
+	metric              Metric
+	old, new            *Result // new is nil if its measurements failed
+	ratio               stats.Interval
+	verdict             stats.Verdict
+	comparable          bool // both results are reliable, and mean the same
 }
 
-// comparison is the difference between two runs.
-type comparison struct {
-	Notes   []string
-	Rows    []row // the first has the titles
-	Verdict string
-}
-
-func (r *Report) compare(old *Report) (*comparison, error) {
-	c := &comparison{Rows: []row{{"RESULT", "OLD", "NEW", "CHANGE", "NOISE", "VERDICT"}}}
-	for i, x := range []*Report{old, r} {
-		c.Notes = append(c.Notes, fmt.Sprintf("%s: %s %s", c.Rows[0][i+1], x.started(), x.Command))
-	}
-	if !slices.Equal(old.machines(), r.machines()) {
-		c.Notes = append(c.Notes, "The runs differ in their machines, versions or paths. OLD: "+
-			strings.Join(old.machines(), "; ")+". NEW: "+strings.Join(r.machines(), "; ")+".")
-	}
-	count := map[string]int{}
+// Compare compares r with an older run. A threshold is a share, such as 0.1, or 0 for none. It is the limit for Check, and
+// replaces 5 % as the margin within which results are the same.
+func (r *Report) Compare(old *Report, threshold float64) (*Comparison, error) {
+	c := &Comparison{old: old, new: r, threshold: threshold}
 	for _, w := range r.Workloads {
 		for _, m := range w.Metrics {
 			for _, e := range r.Contenders {
-				a, b := old.Result(e.Name, w.Name, m.Name), r.Result(e.Name, w.Name, m.Name)
-				if !m.Compared || a == nil || b == nil {
-					continue
+				x := change{contender: e.Name, workload: w.Name, metric: m}
+				x.old, x.new = old.Result(e.Name, w.Name, m.Name), r.Result(e.Name, w.Name, m.Name)
+				if m.Compared && x.old != nil && (x.new != nil || !m.Optional) {
+					c.changes = append(c.changes, c.judge(x))
 				}
-				v := judge(&m, a, b)
-				change, spread := changeAndNoise(a, b)
-				count[v]++
-				c.Rows = append(c.Rows, row{w.Name + ", " + m.Title + ", " + e.Name, a.median(), b.median(), change, spread, v})
 			}
 		}
 	}
-	if len(c.Rows) == 1 {
+	if !slices.ContainsFunc(c.changes, func(x change) bool { return x.new != nil }) {
 		return nil, errors.New("the runs have no result in common: measure the same contenders and workloads in both")
-	}
-	c.Verdict = fmt.Sprintf("Of %d results, %d are better and %d are worse beyond the noise.", len(c.Rows)-1, count[better], count[worse])
-	if n := count[undecided]; n > 0 {
-		c.Verdict += fmt.Sprintf(" %d have too few rounds to tell: use --rounds 3 or more.", n)
 	}
 	return c, nil
 }
 
-// changeAndNoise formats the change from a to b and its noise, in percent of a. What is unknown is a dash.
-func changeAndNoise(a, b *Result) (change, spread string) {
-	if a.Median == 0 {
-		return "-", "-"
+func (c *Comparison) margin() float64 { return cmp.Or(c.threshold, defaultMargin) }
+
+func (c *Comparison) judge(x change) change {
+	x.ratio, x.verdict = stats.None(), stats.Unknown
+	if x.new == nil {
+		return x
 	}
-	change = fmt.Sprintf("%+.0f %%", 100*(b.Median/a.Median-1))
-	bound, known := noise(a, b)
-	if !known {
-		return change, "-"
+	x.ratio = stats.UnpairedRatio(x.new.values(), x.old.values())
+	sameMeaning := !strings.HasPrefix(x.metric.Name, gigabyteMetric) || c.old.subtractsIdle(x.workload) == c.new.subtractsIdle(x.workload)
+	x.comparable = sameMeaning && x.old.Unreliable == "" && x.new.Unreliable == ""
+	if x.comparable {
+		x.verdict = x.metric.judge(x.ratio, c.margin(), x.new, x.old)
 	}
-	return change, fmt.Sprintf("%.0f %%", 100*bound/a.Median)
+	return x
 }
 
-// PrintComparison writes how r differs from an older run, and which differences exceed the noise.
-func (r *Report) PrintComparison(w io.Writer, old *Report) error {
-	c, err := r.compare(old)
-	if err != nil {
-		return err
+func (r *Report) subtractsIdle(workload string) bool {
+	return r.cpuMetrics(workload, gigabyteMetric) != nil
+}
+
+// lost reports whether the new run has nothing where the old one had a result. No ratio can say that.
+func (x *change) lost() bool {
+	return x.new == nil || x.metric.Better == More && x.old.Min > 0 && x.new.Median == 0
+}
+
+// worsening returns the least and the greatest share by which the result may have become worse.
+func (x *change) worsening() (least, most float64) {
+	if x.metric.Better == More {
+		return 1 - x.ratio.High, 1 - x.ratio.Low
 	}
-	p := &printer{w: w, width: overviewWidth}
-	for _, note := range c.Notes {
+	return x.ratio.Low - 1, x.ratio.High - 1
+}
+
+func (x *change) name() string { return x.workload + ", " + x.metric.Title + ", " + x.contender }
+
+// gate sorts the results by the threshold.
+type gate struct {
+	exceeded []string // the whole interval is beyond the threshold, or the result is lost
+	open     int      // the rounds neither show nor exclude that
+	bounded  int      // have an interval
+}
+
+func (c *Comparison) gate() (g gate) {
+	for _, x := range c.changes {
+		if x.lost() {
+			g.exceeded = append(g.exceeded, x.name())
+			continue
+		}
+		if !x.comparable || !x.ratio.Bounded() {
+			g.open++
+			continue
+		}
+		g.bounded++
+		switch least, most := x.worsening(); {
+		case least > c.threshold:
+			g.exceeded = append(g.exceeded, x.name())
+		case most > c.threshold:
+			g.open++
+		}
+	}
+	return g
+}
+
+// Check returns an error if a result is missing or certainly worse by more than the threshold, or if no result has an interval.
+// Without a threshold it returns nil.
+func (c *Comparison) Check() error {
+	if c.threshold == 0 {
+		return nil
+	}
+	const shown = 3
+	g := c.gate()
+	if n := len(g.exceeded); n > 0 {
+		names := strings.Join(g.exceeded[:min(n, shown)], "; ")
+		if n > shown {
+			names += fmt.Sprintf("; and %d more", n-shown)
+		}
+		return fmt.Errorf("%d of %d results are missing or worse by more than %s: %s", n, len(c.changes), inPercent(c.threshold), names)
+	}
+	if g.bounded == 0 {
+		return errors.New("the threshold cannot be checked, because no reliable result has two rounds in both runs: " +
+			"measure with --precision 5% or --rounds 3")
+	}
+	return nil
+}
+
+// notes describes the two runs.
+func (c *Comparison) notes() []string {
+	notes := []string{"OLD: " + c.old.started() + " " + c.old.Command, "NEW: " + c.new.started() + " " + c.new.Command}
+	if before, after := c.old.machines(), c.new.machines(); !slices.Equal(before, after) {
+		notes = append(notes, "The runs differ in their machines, versions or paths. OLD: "+
+			strings.Join(before, "; ")+". NEW: "+strings.Join(after, "; ")+".")
+	}
+	return notes
+}
+
+// section returns the table and its conclusions.
+func (c *Comparison) section() *section {
+	s := &section{Rows: []row{{"RESULT", "OLD", "NEW", "CHANGE", "95 % INTERVAL", "VERDICT"}}}
+	count, incomparable := map[stats.Verdict]int{}, 0
+	for _, x := range c.changes {
+		count[x.verdict]++
+		if x.new != nil && !x.comparable {
+			incomparable++
+		}
+		verdict := string(x.verdict)
+		if x.verdict == stats.Same {
+			verdict += " within " + inPercent(c.margin())
+		}
+		estimate, bounds := x.format()
+		s.Rows = append(s.Rows, row{x.name(), x.old.median(), x.new.median(), estimate, bounds, verdict})
+	}
+	s.Verdict = []string{fmt.Sprintf("Of %d results, %d are better and %d are worse beyond the noise. "+
+		"%d are the same within %s, and %d are unknown.",
+		len(c.changes), count[stats.Better], count[stats.Worse], count[stats.Same], inPercent(c.margin()), count[stats.Unknown])}
+	if count[stats.Unknown] > incomparable {
+		s.Verdict = append(s.Verdict, "An unknown result may have changed: measure both runs with more --rounds, or with --precision.")
+	}
+	if incomparable > 0 {
+		s.Verdict = append(s.Verdict, fmt.Sprintf("%d are unknown because a run counts the CPU time of other programs.", incomparable))
+	}
+	if c.threshold > 0 {
+		g := c.gate()
+		s.Verdict = append(s.Verdict, fmt.Sprintf("%d are missing or worse by more than %s. For %d more, the rounds do not exclude that.",
+			len(g.exceeded), inPercent(c.threshold), g.open))
+	}
+	return s
+}
+
+// format returns the change and its interval in percent. What is unknown is a dash.
+func (x *change) format() (estimate, bounds string) {
+	signed := func(ratio float64) string { return fmt.Sprintf("%+.0f", 100*(ratio-1)) }
+	switch {
+	case !x.ratio.Known():
+		return "-", "-"
+	case !x.ratio.Bounded():
+		return signed(x.ratio.Value) + " %", "-"
+	}
+	return signed(x.ratio.Value) + " %", fmt.Sprintf("[%s, %s]", signed(x.ratio.Low), signed(x.ratio.High))
+}
+
+// Print writes the comparison as a table.
+func (c *Comparison) Print(w io.Writer) error {
+	p, s := &printer{w: w, width: overviewWidth}, c.section()
+	for _, note := range c.notes() {
 		p.text("", note)
 	}
 	p.printf("\n")
-	p.table(c.Rows)
+	p.table(s.Rows)
 	p.printf("\n")
-	p.text("", c.Verdict)
+	for _, line := range s.Verdict {
+		p.text("", line)
+	}
 	return p.err
+}
+
+// PrintComparison writes how r differs from an older run.
+func (r *Report) PrintComparison(w io.Writer, old *Report) error {
+	c, err := r.Compare(old, 0)
+	if err != nil {
+		return err
+	}
+	return c.Print(w)
 }
 
 func (r *Report) started() string { return r.Start.UTC().Format("2006-01-02 15:04 UTC") }

@@ -5,8 +5,9 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 	"unicode/utf8"
+
+	"github.com/overlayd/overlayd/bench/internal/stats"
 )
 
 // overviewWidth is the width of an overview and of a comparison, in columns.
@@ -20,6 +21,7 @@ type Overview struct {
 	Subject     string       `json:"subject"`
 	Bottlenecks []Bottleneck `json:"bottlenecks,omitempty"`
 	Groups      []Group      `json:"groups,omitempty"`
+	Costs       []Cost       `json:"costs,omitempty"` // in the order of their ranks
 	// The theoretical goodput of a payload is LinkRate * payload / (payload + Headers + Overhead).
 	LinkRate float64 `json:"link_gbps"`      // the highest rate of Ethernet frames in any TCP workload
 	Headers  int     `json:"header_bytes"`   // Ethernet, IP and UDP
@@ -79,6 +81,12 @@ func (r *Report) sections() (all []section) {
 	for _, g := range r.groups() {
 		all = append(all, r.groupSection(g))
 	}
+	// Of several tables with the same legend, only the last keeps it.
+	for i := range all {
+		if slices.ContainsFunc(all[i+1:], func(later section) bool { return slices.Equal(later.Verdict, all[i].Verdict) }) {
+			all[i].Verdict = nil
+		}
+	}
 	return all
 }
 
@@ -112,11 +120,14 @@ func (o *Overview) efficiency(size float64) float64 {
 }
 
 // short formats a number with three significant digits.
-func short(v float64) string {
-	if v == 0 {
-		return "0"
+func short(v float64) string { return number(v, significantDigits(v)) }
+
+// significantDigits returns the decimal places that give a number three significant digits.
+func significantDigits(v float64) int {
+	if v == 0 || math.IsNaN(v) || math.IsInf(v, 0) {
+		return 0
 	}
-	return number(v, max(0, min(6, 2-int(math.Floor(math.Log10(math.Abs(v)))))))
+	return max(0, min(6, 2-int(math.Floor(math.Log10(math.Abs(v))))))
 }
 
 // median formats a result that may be missing.
@@ -124,7 +135,24 @@ func (res *Result) median() string {
 	if res == nil {
 		return "-"
 	}
-	return short(res.Median)
+	return short(res.Median) + res.mark()
+}
+
+// mark returns the sign of an unreliable result.
+func (res *Result) mark() string {
+	if res.Unreliable == "" {
+		return ""
+	}
+	return "*"
+}
+
+func (p *printer) section(s *section) {
+	p.printf("\n")
+	p.text("", s.Title)
+	p.fold(s.Rows)
+	for _, line := range s.Verdict {
+		p.text("", line)
+	}
 }
 
 func (p *printer) overview(r *Report) {
@@ -139,13 +167,11 @@ func (p *printer) overview(r *Report) {
 	}
 	p.failures(r)
 	p.warnings(r)
+	if s := r.costSection(r.costs()); s != nil {
+		p.section(s)
+	}
 	for _, s := range r.sections() {
-		p.printf("\n")
-		p.text("", s.Title)
-		p.fold(s.Rows)
-		for _, line := range s.Verdict {
-			p.text("", line)
-		}
+		p.section(&s)
 	}
 	if w := r.workload(loadedWorkload); w != nil {
 		p.printf("\n")
@@ -215,36 +241,37 @@ func (r *Report) cell(contender string, c column) *Result {
 	return r.Result(contender, c.workload.Name, c.metric.Name)
 }
 
-// summary returns a table, and sentences that say which differences between subject and baseline exceed the noise.
-func (r *Report) summary(contenders []Contender, columns []column, subject, baseline string) (rows []row, verdict []string) {
+// summary returns a table that ends with the ratios of subject to baseline, and a sentence that explains those.
+func (r *Report) summary(contenders []Contender, columns []column, subject, baseline string) (rows []row, legend []string) {
 	rows = []row{{""}}
 	for _, c := range contenders {
 		rows = append(rows, row{c.Name})
 	}
-	ratios := row{subject + "/" + baseline}
-	by := map[string][]string{} // the headlines, by verdict
+	ratios, lows, highs, verdicts := row{subject + "/" + baseline}, row{"  95 % from"}, row{"  to"}, row{"  verdict"}
+	known, bounded := false, false
 	for _, col := range columns {
 		rows[0] = append(rows[0], col.metric.Headline)
 		for i, c := range contenders {
 			rows[i+1] = append(rows[i+1], r.cell(c.Name, col).median())
 		}
 		own, base := r.cell(subject, col), r.cell(baseline, col)
-		if !col.metric.Compared || own == nil || base == nil || base.Median == 0 {
-			ratios = append(ratios, "-")
-			continue
+		ratio, verdict := col.metric.paired(own, base)
+		value := "-"
+		if ratio.Known() {
+			value = number(ratio.Value, 2) + cmp.Or(own.mark(), base.mark())
 		}
-		ratios = append(ratios, number(own.Median/base.Median, 2))
-		v := judge(&col.metric, base, own)
-		by[v] = append(by[v], col.metric.Headline)
+		known, bounded = known || ratio.Known(), bounded || ratio.Bounded()
+		if !ratio.Bounded() {
+			ratio = stats.None()
+		}
+		ratios, verdicts = append(ratios, value), append(verdicts, string(verdict))
+		lows, highs = append(lows, finiteNumber(ratio.Low, 2)), append(highs, finiteNumber(ratio.High, 2))
 	}
-	if len(by) == 0 {
+	switch {
+	case !known:
 		return rows, nil
-	}
-	if r.Method.Rounds < 2 {
+	case !bounded:
 		return append(rows, ratios), []string{"One round cannot show the noise: use --rounds 3 or more."}
 	}
-	for _, v := range []string{better, worse} {
-		verdict = append(verdict, fmt.Sprintf("%s, beyond the noise: %s", v, cmp.Or(strings.Join(by[v], ", "), "nothing")))
-	}
-	return append(rows, ratios), verdict
+	return append(rows, ratios, lows, highs, verdicts), []string{verdictLegend()}
 }

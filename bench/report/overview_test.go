@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
-	"math/rand/v2"
 	"regexp"
 	"strings"
 	"testing"
@@ -48,7 +47,7 @@ func TestOverview(t *testing.T) {
 	if err := overviewRun(1.9, 2, 2.1).Print(&out); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{`64 .* 4\.10 +41 %`, `1422 .* 9\.39 +94 %`, `overlayd/kernel +0\.50`, `better, beyond the noise: nothing`, `worse, beyond the noise: TCP`, `Limit: The link`} {
+	for _, want := range []string{`64 .* 4\.10 +41 %`, `1422 .* 9\.39 +94 %`, `overlayd/kernel +0\.50`, `95 % from +0\.47\n +to +0\.53\n +verdict +worse`, `Limit: The link`} {
 		if !regexp.MustCompile(want).MatchString(out.String()) {
 			t.Errorf("no %q in:\n%s", want, &out)
 		}
@@ -96,48 +95,9 @@ func TestFold(t *testing.T) {
 	}
 }
 
-func TestComparison(t *testing.T) {
-	for want, rounds := range map[string][]float64{
-		`\+50 % .* better`: {2.9, 3, 3.1}, `-50 % .* worse`: {0.9, 1, 1.1}, `\+50 % .* within the noise`: {1.5, 3, 4}, `\+50 % .* unknown`: {3},
-	} {
-		var out strings.Builder
-		err := overviewRun(rounds...).PrintComparison(&out, overviewRun(1.9, 2, 2.1))
-		if err != nil || !regexp.MustCompile("Gb/s, overlayd .*"+want).MatchString(out.String()) {
-			t.Errorf("%v; no %q in:\n%s", err, want, &out)
-		}
-	}
-	if err := overviewRun(1).PrintComparison(io.Discard, overviewRun()); err == nil {
-		t.Error("runs without a common result were compared")
-	}
-}
-
-// TestNoiseIsRare draws both runs from one distribution.
-func TestNoiseIsRare(t *testing.T) {
-	random := rand.New(rand.NewPCG(1, 1))
-	for _, rounds := range []int{3, 7, 20} {
-		draw := func() *Result {
-			res := new(Result)
-			for range rounds {
-				res.Samples = append(res.Samples, Sample{Value: 10 + random.NormFloat64()})
-			}
-			res.summarise()
-			return res
-		}
-		alarms := 0
-		for range 2000 {
-			if judge(new(Metric), draw(), draw()) != same {
-				alarms++
-			}
-		}
-		if t.Log(rounds, alarms); alarms > 60 {
-			t.Errorf("with %d rounds, %d of 2000 equal pairs differ", rounds, alarms)
-		}
-	}
-}
-
 // FuzzShow checks that every report which Decode accepts can be shown in every way.
 func FuzzShow(f *testing.F) {
-	for _, r := range []*Report{overviewRun(1, 2), twoWires()} {
+	for _, r := range []*Report{overviewRun(1, 2), twoWires(), costRun()} {
 		seed, _ := json.Marshal(r)
 		f.Add(seed)
 	}
@@ -147,9 +107,11 @@ func FuzzShow(f *testing.F) {
 			return
 		}
 		var page bytes.Buffer
-		if err := errors.Join(r.Print(io.Discard), r.Chart(&page), r.HTML(&page, nil)); err != nil || bytes.Contains(page.Bytes(), []byte("<img")) {
+		if err := errors.Join(r.Print(io.Discard), r.CSV(io.Discard), r.Chart(&page), r.HTML(&page, nil)); err != nil || bytes.Contains(page.Bytes(), []byte("<img")) {
 			t.Fatalf("%v:\n%s", err, &page)
 		}
-		_ = r.HTML(io.Discard, r) // fails if no metric is compared
+		if c, err := r.Compare(r, 0.1); err == nil { // fails if no metric is compared
+			_ = errors.Join(c.HTML(io.Discard), c.CSV(io.Discard), c.Check())
+		}
 	})
 }

@@ -81,7 +81,7 @@ func (r *Report) rateWorkloads() []Workload {
 func (r *Report) rateSection() *section {
 	s := &section{
 		Title: "Packet rate after RFC 2544, in thousands of frames a second",
-		Rows:  []row{{"", "BYTES", "NO LOSS", "RATIO (95 % INTERVAL)", "TO", "WITH LOSS", "LIMIT"}},
+		Rows:  []row{{"", "BYTES", "NO LOSS", "RATIO [95 % INTERVAL]", "TO", "WITH LOSS", "LIMIT"}},
 	}
 	var named []RateLimit
 	alwaysLost := false
@@ -116,19 +116,9 @@ func (r *Report) rateRow(c *Contender, res *Result) row {
 	}
 	ratio, to := "-", "-"
 	if reference := r.rateReference(c, res.Workload); reference != nil {
-		ratio, to = rateRatio(stats.PairedRatio(pairs(res, reference))), reference.Contender
+		ratio, to = withBounds(stats.PairedRatio(pairs(res, reference)), 2), reference.Contender
 	}
 	return row{c.Name, bytes, res.median(), ratio, to, r.Result(c.Name, res.Workload, PeakMetric).median(), string(res.Limit)}
-}
-
-func rateRatio(ratio stats.Interval) string {
-	switch {
-	case !ratio.Known():
-		return "-"
-	case !ratio.Bounded():
-		return number(ratio.Value, 2)
-	}
-	return number(ratio.Value, 2) + " (" + number(ratio.Low, 2) + " to " + number(ratio.High, 2) + ")"
 }
 
 // rateReference returns the result of the underlay, else that of the baseline. It returns nil for that contender itself.

@@ -48,7 +48,8 @@ func pairs(subject, baseline *Result) (all []stats.Pair) {
 }
 
 // Precision returns how well the ratios of a workload's first metric are known: the largest share by which the upper bound of an
-// interval exceeds its ratio. It is infinite after one round. It is 0 without any ratio, because more rounds would not help.
+// interval exceeds its ratio. It is infinite after one round. Missing and unreliable results do not count, because more rounds
+// would not help them.
 func (r *Report) Precision(workload string) (widest float64) {
 	w := r.workload(workload)
 	if w == nil || len(w.Metrics) == 0 || !w.Metrics[0].Compared {
@@ -57,8 +58,9 @@ func (r *Report) Precision(workload string) (widest float64) {
 	metric := w.Metrics[0].Name
 	for _, c := range r.Contenders {
 		for _, reference := range r.references(&c) {
-			ratio := stats.PairedRatio(pairs(r.Result(c.Name, workload, metric), r.Result(reference, workload, metric)))
-			if ratio.Known() {
+			own, base := r.Result(c.Name, workload, metric), r.Result(reference, workload, metric)
+			ratio := stats.PairedRatio(pairs(own, base))
+			if ratio.Known() && own.Unreliable == "" && base.Unreliable == "" {
 				widest = max(widest, ratio.Precision())
 			}
 		}

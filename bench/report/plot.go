@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/overlayd/overlayd/bench/internal/stats"
 )
 
 // Sizes of a plot, in pixels.
@@ -57,36 +59,52 @@ func (p *plot) svg(x, y int) string {
 		x, y, plotWidth, p.y, html.EscapeString(p.title), &p.out)
 }
 
-// bars draws the median of each contender, with a whisker from the lowest round to the highest. It returns nil without results.
-func (r *Report) bars(titlePrefix string, contenders []Contender, w *Workload, m *Metric) *plot {
+// bar is one row of a bar plot. Its whisker covers the interval.
+type bar struct {
+	stats.Interval
+	name, color, label string
+	apart              bool // a gap precedes it
+}
+
+// barPlot returns nil if no bar has a length.
+func barPlot(title string, bars []bar) *plot {
 	most, left := 0.0, 0
-	for _, c := range contenders {
-		if res := r.Result(c.Name, w.Name, m.Name); res != nil {
-			most, left = max(most, res.Max), max(left, min(220, 12+7*len(c.Name)))
-		}
+	for _, b := range bars {
+		most, left = max(most, b.High), max(left, min(220, 12+7*len(b.name)))
 	}
 	if most == 0 {
 		return nil
 	}
-	p := newPlot(titlePrefix + fmt.Sprintf("%s, %s (%s is better)", w.Name, m.Title, m.Better))
+	p := newPlot(title)
 	x := func(v float64) float64 { return float64(left) + max(0, v)/most*float64(plotWidth-left-56) }
-	for i, c := range contenders {
-		res := r.Result(c.Name, w.Name, m.Name)
-		if res == nil {
-			continue
-		}
-		if r.Overview != nil && i > 0 && c.Wire != contenders[i-1].Wire {
+	for _, b := range bars {
+		if b.apart {
 			p.y += barRow / 2
 		}
-		p.text(0, p.y+13, "", c.Name)
+		p.text(0, p.y+13, "", b.name)
 		p.printf(`<rect class="bar" x="%d" y="%d" width="%.1f" height="16" fill="%s"><title>%s to %s</title></rect>`+"\n",
-			left, p.y, x(res.Median)-x(0), r.color(&c), short(res.Min), short(res.Max))
+			left, p.y, x(b.Value)-x(0), b.color, short(b.Low), short(b.High))
 		p.printf(`<path class="spread" d="M%.1f %dv8m0-4H%.1fm0-4v8" stroke="currentColor" fill="none"/>`+"\n",
-			x(res.Min), p.y+4, x(res.Max))
-		p.text(plotWidth, p.y+13, `text-anchor="end"`, res.median())
+			x(b.Low), p.y+4, x(b.High))
+		p.text(plotWidth, p.y+13, `text-anchor="end"`, b.label)
 		p.y += barRow
 	}
 	return p
+}
+
+// bars draws the median of each contender, with a whisker from the lowest round to the highest. It returns nil without results.
+func (r *Report) bars(titlePrefix string, contenders []Contender, w *Workload, m *Metric) *plot {
+	var all []bar
+	for i, c := range contenders {
+		if res := r.Result(c.Name, w.Name, m.Name); res != nil {
+			all = append(all, bar{
+				Interval: stats.Interval{Value: res.Median, Low: res.Min, High: res.Max},
+				name:     c.Name, color: r.color(&c), label: res.median(),
+				apart: r.Overview != nil && i > 0 && c.Wire != contenders[i-1].Wire,
+			})
+		}
+	}
+	return barPlot(titlePrefix+fmt.Sprintf("%s, %s (%s is better)", w.Name, m.Title, m.Better), all)
 }
 
 // curve is one line of a plot.
@@ -290,6 +308,9 @@ func (r *Report) overviewChart(w io.Writer) error {
 	const gap = 24
 	var body strings.Builder
 	bars, lines := r.plots()
+	if ranking := r.costPlot(r.costs()); ranking != nil {
+		bars = slices.Insert(bars, 0, ranking)
+	}
 	y := gap
 	for _, line := range r.captions() {
 		fmt.Fprintf(&body, `<text x="%d" y="%d" fill="currentColor" font-family="sans-serif" font-size="12">%s</text>`+"\n",

@@ -113,6 +113,8 @@ type Metric struct {
 	Digits   int    `json:"digits"`   // decimal places in tables
 	// Headline is the title in the summary of an Overview; "" = omitted there.
 	Headline string `json:"headline,omitempty"`
+	// Optional means that a round may lack the value without having failed.
+	Optional bool `json:"optional,omitempty"`
 }
 
 // Better says whether higher or lower values of a metric are better.
@@ -136,6 +138,8 @@ type Result struct {
 	Samples   []Sample `json:"samples"`         // in the order of the rounds
 	// Limit is what limited a packet rate without loss. Other results have none.
 	Limit RateLimit `json:"limit,omitempty"`
+	// Unreliable says why the values may be far from the truth. Such a result is marked, and gets no verdict and no Cost.
+	Unreliable string `json:"unreliable,omitempty"`
 }
 
 // Sample is the value from one round. A failed round has no sample.
@@ -149,6 +153,10 @@ type Ratio struct {
 	Value float64 `json:"value"`
 	Min   float64 `json:"min"`
 	Max   float64 `json:"max"`
+	// Paired estimates the same from the ratio in each round. It is nil if a round has a value of zero.
+	Paired *Estimate `json:"paired,omitempty"`
+	// Verdict follows from Paired: better, worse, same (within 5 %) or unknown. The baseline itself has neither.
+	Verdict string `json:"verdict,omitempty"`
 }
 
 // Failure is a measurement that could not be made.

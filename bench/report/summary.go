@@ -7,7 +7,7 @@ import (
 )
 
 // Add records one round: a value for each metric of the workload, in order. Rounds start at 1 and must be added in
-// order. A NaN or infinite value is recorded as a failure.
+// order. A NaN or infinite value is recorded as a failure, unless it is the NaN of an optional metric.
 func (r *Report) Add(contender, workload string, round int, values []float64) {
 	w := r.workload(workload)
 	if w == nil || len(values) != len(w.Metrics) {
@@ -15,12 +15,15 @@ func (r *Report) Add(contender, workload string, round int, values []float64) {
 		return
 	}
 	for i, v := range values {
-		if math.IsNaN(v) || math.IsInf(v, 0) {
+		if math.IsNaN(v) && !w.Metrics[i].Optional || math.IsInf(v, 0) {
 			r.Fail(contender, workload, round, fmt.Errorf("%s is not a number", w.Metrics[i].Name))
 			return
 		}
 	}
 	for i, v := range values {
+		if math.IsNaN(v) {
+			continue
+		}
 		res := r.Result(contender, workload, w.Metrics[i].Name)
 		if res == nil {
 			r.Results = append(r.Results, Result{Contender: contender, Workload: workload, Metric: w.Metrics[i].Name})
@@ -35,7 +38,7 @@ func (r *Report) Fail(contender, workload string, round int, err error) {
 	r.Failures = append(r.Failures, Failure{Contender: contender, Workload: workload, Round: round, Error: err.Error()})
 }
 
-// Summarise computes medians, ratios and floors from the samples.
+// Summarise computes medians, ratios, costs and floors from the samples.
 func (r *Report) Summarise() {
 	for i := range r.Results {
 		r.Results[i].summarise()
@@ -48,7 +51,13 @@ func (r *Report) Summarise() {
 			continue
 		}
 		if base := r.Result(c.Baseline, res.Workload, res.Metric); base != nil {
-			res.Ratio = ratio(res, base)
+			res.Ratio = ratio(m, res, base)
+		}
+	}
+	if o := r.Overview; o != nil {
+		o.Costs = nil
+		for _, x := range r.costs() {
+			o.Costs = append(o.Costs, x.export())
 		}
 	}
 	for i := range r.Floors {
@@ -99,11 +108,16 @@ func (d *Daemon) AddLosses(o *Daemon) {
 }
 
 func (res *Result) summarise() {
+	values := res.values()
+	res.Median, res.Min, res.Max = median(values), slices.Min(values), slices.Max(values)
+}
+
+func (res *Result) values() []float64 {
 	values := make([]float64, len(res.Samples))
 	for i, s := range res.Samples {
 		values[i] = s.Value
 	}
-	res.Median, res.Min, res.Max = median(values), slices.Min(values), slices.Max(values)
+	return values
 }
 
 // median returns the median of values, which must not be empty.
@@ -117,23 +131,24 @@ func median(values []float64) float64 {
 }
 
 // ratio compares res with the baseline. It returns nil if the baseline is zero.
-func ratio(res, base *Result) *Ratio {
+func ratio(m *Metric, res, base *Result) *Ratio {
 	if base.Median == 0 {
 		return nil
 	}
 	r := &Ratio{Value: res.Median / base.Median}
 	r.Min, r.Max = r.Value, r.Value // in case no round has both samples
-	first := true
-	for _, s := range res.Samples {
-		i := slices.IndexFunc(base.Samples, func(b Sample) bool { return b.Round == s.Round })
-		if i < 0 || base.Samples[i].Value == 0 {
-			continue
+	var rounds []float64
+	for _, p := range pairs(res, base) {
+		if p.Baseline != 0 {
+			rounds = append(rounds, p.Subject/p.Baseline)
 		}
-		one := s.Value / base.Samples[i].Value
-		if first {
-			r.Min, r.Max, first = one, one, false
-		}
-		r.Min, r.Max = min(r.Min, one), max(r.Max, one)
+	}
+	if len(rounds) > 0 {
+		r.Min, r.Max = slices.Min(rounds), slices.Max(rounds)
+	}
+	if res != base {
+		paired, verdict := m.paired(res, base)
+		r.Paired, r.Verdict = newEstimate(paired), string(verdict)
 	}
 	return r
 }

@@ -152,6 +152,31 @@ func (p *printer) workload(r *Report, w *Workload) {
 		rows = append(rows, r.cells(&c, w, spread))
 	}
 	p.table(rows)
+	if paired := r.pairedRows(w); spread && len(paired) > 1 {
+		p.printf("\n")
+		p.table(paired)
+	}
+}
+
+// pairedRows returns the ratios of a workload to the baselines, with their intervals and verdicts.
+func (r *Report) pairedRows(w *Workload) []row {
+	compared := slices.DeleteFunc(slices.Clone(w.Metrics), func(m Metric) bool { return !m.Compared })
+	rows := []row{{"PAIRED WITH THE KERNEL"}}
+	for _, m := range compared {
+		rows[0] = append(rows[0], m.Title, "")
+	}
+	for _, c := range r.Contenders {
+		if len(compared) == 0 || c.Name == c.Baseline || !r.tried(c.Name, w.Name) {
+			continue
+		}
+		cells := row{c.Name}
+		for _, m := range compared {
+			ratio, verdict := m.paired(r.Result(c.Name, w.Name, m.Name), r.Result(c.Baseline, w.Name, m.Name))
+			cells = append(cells, withBounds(ratio, 2), string(verdict))
+		}
+		rows = append(rows, cells)
+	}
+	return rows
 }
 
 // tried reports whether the workload ran with the contender.
@@ -166,7 +191,7 @@ func (r *Report) cells(c *Contender, w *Workload, spread bool) row {
 	for _, m := range w.Metrics {
 		value, between, times := "-", "", "-"
 		if res := r.Result(c.Name, w.Name, m.Name); res != nil {
-			value = number(res.Median, m.Digits)
+			value = number(res.Median, m.Digits) + res.mark()
 			between = number(res.Min, m.Digits) + ".." + number(res.Max, m.Digits)
 			if res.Ratio != nil {
 				times = number(res.Ratio.Value, 2)
@@ -272,6 +297,9 @@ func (p *printer) method(r *Report) {
 	p.printf("\nHow it was measured\n")
 	for _, note := range r.Method.Notes {
 		p.text("  - ", note)
+	}
+	if r.Method.Rounds > 1 {
+		p.text("  - ", verdictLegend())
 	}
 	var settings []string
 	for _, name := range slices.Sorted(maps.Keys(r.Environment.Settings)) {

@@ -131,6 +131,8 @@ func (l *lab) bench(flags string) *report.Report {
 	defer f.Close()
 	r, err := report.Decode(f)
 	must(l.t, err)
+	// Other tests keep the cores busy.
+	r.Warnings = slices.DeleteFunc(r.Warnings, func(w string) bool { return strings.HasPrefix(w, "CPU time with a * is unreliable") })
 	return r
 }
 
