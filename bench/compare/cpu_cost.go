@@ -33,6 +33,7 @@ type cpuCost struct {
 // addCPU adds the cost on one machine.
 func (l *loadSpec) addCPU(cost cpuCost, side int, separate bool) {
 	m := cost.Metric
+	m.Optional = true // a daemon before 0.6.0 does not watch its cores for UDP
 	if separate {
 		m.Name, m.Title = m.Name+sides[side], strings.TrimPrefix(sides[side], "_")+" "+m.Title
 		if m.Headline != "" {

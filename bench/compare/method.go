@@ -78,7 +78,8 @@ const (
 func (p *plan) warnings(e *report.Environment) []string {
 	var out []string
 	warn := func(format string, args ...any) { out = append(out, fmt.Sprintf(format, args...)) }
-	if p.Rounds < fullRounds || p.duration < fullDuration {
+	isShort := p.Rounds < fullRounds || p.duration < fullDuration
+	if isShort && p.Precision == 0 {
 		warn("a short run says that it works, not how fast: use at least %d rounds and %v for figures", fullRounds, fullDuration)
 	}
 	out = append(out, busyWarning(e)...)

@@ -115,7 +115,7 @@ func bulkLoad(flows int, separate bool) loadSpec {
 	l.add(report.Metric{Name: throughput, Title: "Gb/s", Unit: "Gb/s", Better: report.More, Digits: 2, Headline: headline}, sample.gigabits)
 	l.add(report.Metric{Name: "retransmitted", Title: "RETRANSMITTED %", Unit: "%", Better: report.Less, Digits: 2}, sample.lostPercent)
 	cost := cpuCost{
-		report.Metric{Name: cpuPerGB, Title: "CPU s/GB", Unit: "CPU seconds per 10^9 bytes", Better: report.Less, Digits: 3, Optional: true},
+		report.Metric{Name: cpuPerGB, Title: "CPU s/GB", Unit: "CPU seconds per 10^9 bytes", Better: report.Less, Digits: 3},
 		func(s sample) float64 { return s.Rate / 8e9 },
 	}
 	if flows > 1 {
@@ -130,13 +130,12 @@ func bulkLoad(flows int, separate bool) loadSpec {
 	return l
 }
 
-// packetCPULoad has datagrams, because TCP passes most of the stack in packets of 64 KB. A daemon before 0.6.0 does not watch its
-// cores for UDP, so the metrics are optional.
+// packetCPULoad has datagrams, because TCP passes most of the stack in packets of 64 KB.
 func packetCPULoad(separate bool) loadSpec {
 	l := loadSpec{kind: overlaydv1.BenchLoad_KIND_UDP, share: 0.6, size: 64, linkShare: 1}
 	l.Name, l.About = packetWorkload, "CPU time for a received UDP datagram with 64 bytes of payload, one datagram a system call"
 	cost := cpuCost{
-		report.Metric{Name: cpuPerPacket, Title: "CPU ns/packet", Unit: "ns", Better: report.Less, Compared: true, Optional: true},
+		report.Metric{Name: cpuPerPacket, Title: "CPU ns/packet", Unit: "ns", Better: report.Less, Compared: true},
 		func(s sample) float64 { return s.Rate / 1e9 },
 	}
 	for side := range machineSuffixes(separate) {
