@@ -41,6 +41,8 @@ func (v *VTEP) Apply(specs ...NetworkSpec) []NetworkResult {
 		j := &job{spec: &specs[i], n: v.list.get(specs[i].Name)}
 		jobs = append(jobs, j)
 		switch {
+		case v.cfg.Transient && j.spec.Routed != nil:
+			j.n, j.Err = nil, &ConfigError{"routed", errors.New("a transient VTEP does not route for its containers: leave it out")}
 		case j.n == nil && j.spec.Partial:
 			j.Err = fmt.Errorf("%w: %s: it needs a spec with all mappings", ErrNoNetwork, j.spec.Name)
 		case j.n == nil:
@@ -89,6 +91,9 @@ func (v *VTEP) Apply(specs ...NetworkSpec) []NetworkResult {
 func (v *VTEP) Prune(keep []addr.VNI) error {
 	v.change.Lock()
 	defer v.change.Unlock()
+	if v.cfg.Transient { // it has no earlier process, and what it would find is a daemon's
+		return nil
+	}
 	v.attacher.pruned = true
 	v.hooks.Complete()
 	var errs []error

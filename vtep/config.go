@@ -37,6 +37,10 @@ type Config struct {
 	Rules *ruleset.Applier
 	// Scope limits the interfaces by which datagrams leave; nil = any. Only the daemon sets it. See SetScope.
 	Scope *route.Scope
+	// Transient is for a VTEP that leaves nothing behind and does not disturb a daemon on the same host, which needs another port. It
+	// writes no rules, routes or sysctls of the host, so it has no gateway interfaces and no routed networks. Its sandboxes have no
+	// names, and end with the process. After a crash, call RemoveTransient.
+	Transient bool
 	// SharingChanged is called when another program's VXLAN device on the port has come or gone. It must not block, and may be nil.
 	SharingChanged func()       `json:"-"`
 	Log            *slog.Logger // nil = slog.Default()

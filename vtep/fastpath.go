@@ -14,11 +14,15 @@ func (v *VTEP) openFastPath() {
 	if v.cfg.Underlay.Checksum == ChecksumOn {
 		v.features.missing(FeatureFastPath, errors.New("its datagrams have no outer UDP checksum, but underlay.checksum requires one"))
 	}
+	arriveName := tables.ArriveName
+	if v.cfg.Transient {
+		arriveName = tables.TransientArriveName
+	}
 	if v.features.on(FeatureFastPath) {
 		var err error
 		v.fast, err = tables.Open(tables.Config{
 			Port: v.cfg.Underlay.Port, Tables: v.tables, Now: v.clock.now, Received: &v.counters.received, Health: v.health, Steer: v.port,
-			Revoked: v.workers.noteEpoch,
+			Revoked: v.workers.noteEpoch, ArriveName: arriveName,
 		})
 		v.features.missing(FeatureFastPath, err)
 	}
@@ -29,7 +33,7 @@ func (v *VTEP) openFastPath() {
 		Tables: v.fast, Classic: !v.features.on(FeatureTCX), Persistent: v.features.on(FeaturePersistentForwarding),
 		Disable: func(err error) { v.features.missing(FeatureFastPath, err) },
 		Suspend: func(why string) { v.features.suspend(FeatureFastPath, why) },
-		Shared:  v.port.Shared, Health: v.health, Log: v.log,
+		Shared:  v.port.Shared, ArriveName: arriveName, Health: v.health, Log: v.log,
 	})
 }
 

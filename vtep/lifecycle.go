@@ -153,7 +153,8 @@ func (l *lifecycle) newNetwork(c Network, others int) *network {
 
 // keepFailed preserves the existing sandbox of a network that could not be created, and reports whether there may be one.
 func (l *lifecycle) keepFailed(c *Network) bool {
-	if !c.Sandbox || slices.ContainsFunc(l.list.all(), func(n *network) bool { return n.cfg.VNI == c.VNI }) {
+	outlives := c.Sandbox && !l.taps.sandboxes.Unnamed
+	if !outlives || slices.ContainsFunc(l.list.all(), func(n *network) bool { return n.cfg.VNI == c.VNI }) {
 		return false
 	}
 	l.failed[c.Name] = c.VNI

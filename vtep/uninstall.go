@@ -35,3 +35,7 @@ func Uninstall() error {
 // RemoveFastPath removes the BPF programs and transit veths of a stopped VTEP, so the host forwards nothing until a
 // VTEP starts. It does not affect container interfaces or a running VTEP.
 func RemoveFastPath() error { return hooks.RemoveLeftovers() }
+
+// RemoveTransient removes the BPF program that a killed VTEP with Config.Transient leaves on an underlay device. It affects no
+// running VTEP, and nothing of a daemon.
+func RemoveTransient() error { return hooks.RemoveTransient() }

@@ -116,6 +116,9 @@ func New(cfg Config) (*VTEP, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
+	if cfg.Transient {
+		cfg.Disable = append(slices.Clip(cfg.Disable), FeaturePersistentForwarding)
+	}
 	f, err := newFeatures(cfg.Disable)
 	if err != nil {
 		return nil, err
@@ -135,6 +138,9 @@ func New(cfg Config) (*VTEP, error) {
 		v.rules = ruleset.New(v.log)
 	}
 	v.egress = egress.New(v.rules, cfg.Store, v.log, v.health)
+	if cfg.Transient {
+		v.egress.Disable()
+	}
 	if err := v.keys.Load(cfg.Store, time.Now()); err != nil {
 		v.log.Warn("cannot use the keys of the previous process; encrypted networks lose the packets that waited", "error", err)
 	}
@@ -151,7 +157,8 @@ func (v *VTEP) open() error {
 		return err
 	}
 	v.sandboxes = &sandbox.Host{
-		Namespace: host, DNS: v.features.on(FeatureDNS), Wake: v.dirty.Notify, Log: v.log, Health: v.health,
+		Namespace: host, Unnamed: v.cfg.Transient, DNS: v.features.on(FeatureDNS), Wake: v.dirty.Notify,
+		Log: v.log, Health: v.health,
 		Guard:   func() bool { return v.features.on(FeaturePortGuard) },
 		NoGuard: func(err error) { v.features.missing(FeaturePortGuard, err) },
 	}

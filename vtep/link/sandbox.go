@@ -29,7 +29,7 @@ const sandboxPrefix = "overlayd-"
 // that it outlives the process and `ip netns` shows it.
 type Sandbox struct {
 	*Namespace
-	name string
+	name string // "" = it is not mounted
 	mark string // the alias of its loopback device
 }
 
@@ -106,13 +106,12 @@ func findSandbox(vni addr.VNI, host uint64) (*Sandbox, error) {
 // mark returns the alias that identifies a sandbox's owner. It is set on the loopback device, which cannot be deleted.
 func mark(vni addr.VNI, host uint64) string { return fmt.Sprintf("overlayd vni %v host %d", vni, host) }
 
-// newSandbox creates a network namespace with a mark and a bridge, and gives it a name once it is complete.
-func newSandbox(name string, vni addr.VNI, host uint64) (*Sandbox, error) {
+// NewUnnamedSandbox creates a sandbox that is not mounted. It ends with Close or with the process, and no other process finds it.
+func NewUnnamedSandbox(vni addr.VNI, host uint64) (*Sandbox, error) {
 	n, err := newNamespace()
 	if err != nil {
 		return nil, err
 	}
-	defer n.Close()
 	err = n.Do(func() error {
 		if err := setSandboxSysctls(); err != nil {
 			return err
@@ -120,8 +119,18 @@ func newSandbox(name string, vni addr.VNI, host uint64) (*Sandbox, error) {
 		return errors.Join(setAlias("lo", mark(vni, host)), addBridge())
 	})
 	if err != nil {
+		return nil, errors.Join(err, n.Close())
+	}
+	return &Sandbox{Namespace: n, mark: mark(vni, host)}, nil
+}
+
+// newSandbox creates a network namespace with a mark and a bridge, and gives it a name once it is complete.
+func newSandbox(name string, vni addr.VNI, host uint64) (*Sandbox, error) {
+	n, err := NewUnnamedSandbox(vni, host)
+	if err != nil {
 		return nil, err
 	}
+	defer n.Close()
 	if err := netname.Set(n.fd, name); err != nil {
 		return nil, fmt.Errorf("name it %s: %w%s", name, err, privilegeHint(err))
 	}
@@ -147,7 +156,7 @@ func (s *Sandbox) Named() bool {
 
 // Rename restores the sandbox's name if it was removed, and reports whether it did.
 func (s *Sandbox) Rename() (bool, error) {
-	if s.Named() {
+	if s.name == "" || s.Named() {
 		return false, nil
 	}
 	if n, err := openNamed(s.name); err == nil {
@@ -172,13 +181,23 @@ func (s *Sandbox) Rename() (bool, error) {
 // Remove closes the sandbox and deletes its name, bridge and container interfaces. The namespace itself lasts until its
 // last process exits.
 func (s *Sandbox) Remove() error {
+	if s.name == "" {
+		return errors.Join(s.removeDevices(), s.Close())
+	}
 	unlock, err := netname.Lock()
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	// Delete the devices explicitly. Namespace cleanup is asynchronous, and waits for the last user.
-	err = s.Do(func() error {
+	if err := errors.Join(s.removeDevices(), netname.Clear(s.name), s.Close()); err != nil {
+		return fmt.Errorf("remove bridge namespace %s: %w", s.name, err)
+	}
+	return nil
+}
+
+// removeDevices deletes the devices explicitly. Namespace cleanup is asynchronous, and waits for the last user.
+func (s *Sandbox) removeDevices() error {
+	return s.Do(func() error {
 		links, err := nldump.Links()
 		if err != nil {
 			return fmt.Errorf("list devices: %w", err)
@@ -193,10 +212,6 @@ func (s *Sandbox) Remove() error {
 		}
 		return errors.Join(errs...)
 	})
-	if err := errors.Join(err, netname.Clear(s.name), s.Close()); err != nil {
-		return fmt.Errorf("remove bridge namespace %s: %w", s.name, err)
-	}
-	return nil
 }
 
 // Sandboxes lists the VNIs for which host has a sandbox.

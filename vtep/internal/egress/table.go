@@ -2,6 +2,7 @@ package egress
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
@@ -32,6 +33,7 @@ var cannotWrite = &health.Check{
 // table is the state of the NAT rules in the kernel.
 type table struct {
 	released atomic.Bool // see Release
+	disabled bool        // see Disable
 
 	mu       sync.Mutex
 	borrowed ruleset.Families // as in the last write
@@ -63,6 +65,9 @@ func (t *table) leftovers() (_ []string, err error) {
 // Release declares the desired state complete, so that the next Write replaces the rules of an earlier process.
 func (e *Egress) Release() { e.table.released.Store(true) }
 
+// Disable leaves the host's rules and its forwarding sysctl alone, because they may be a daemon's. Call it first.
+func (e *Egress) Disable() { e.table.disabled = true }
+
 // Write writes the rules if the desired state has changed. After an error the kernel has the old ones, and Reconcile retries.
 func (e *Egress) Write() error {
 	e.table.mu.Lock()
@@ -78,6 +83,9 @@ func (e *Egress) Write() error {
 // changed. table.mu is held.
 func (e *Egress) write() (repaired int, err error) {
 	t := &e.table
+	if t.disabled {
+		return 0, nil
+	}
 	if left, err := t.leftovers(); len(left) > 0 || err != nil {
 		return 0, err
 	}
@@ -169,6 +177,9 @@ func (e *Egress) needsRepair() bool {
 
 // Route turns on IP forwarding for a new gateway interface. If none follows, the next Write turns it off again.
 func (e *Egress) Route(addresses []netip.Prefix) error {
+	if e.table.disabled {
+		return errors.New("a transient VTEP does not route for its containers: leave out the gateway interface")
+	}
 	e.dirty.Store(true)
 	for _, p := range addresses {
 		changed, err := link.BorrowForwarding(p.Addr().Is6())

@@ -21,6 +21,7 @@ var (
 // Host holds the state shared by the sandboxes of one host. Set the exported fields before the first call.
 type Host struct {
 	Namespace uint64      // ID of the host's network namespace
+	Unnamed   bool        // sandboxes have no names, so they end with the process
 	DNS       bool        // containers get a route to the resolver address
 	Guard     func() bool // reports whether isolated networks get guard rules
 	NoGuard   func(error) // called if the kernel does not support them

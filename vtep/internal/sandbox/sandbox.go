@@ -95,7 +95,11 @@ type Sandbox struct {
 func (h *Host) Open(c Config) (_ *Sandbox, err error) {
 	s := &Sandbox{host: h, cfg: c, attached: map[string]*Interface{}, retry: loop.Backoff{Min: retryMin, Max: retryMax}}
 	s.Filter = &Filter{box: s}
-	s.Sandbox, s.Adopted, err = link.OpenSandbox(c.VNI, h.Namespace)
+	if h.Unnamed {
+		s.Sandbox, err = link.NewUnnamedSandbox(c.VNI, h.Namespace)
+	} else {
+		s.Sandbox, s.Adopted, err = link.OpenSandbox(c.VNI, h.Namespace)
+	}
 	if err != nil {
 		return nil, err
 	}

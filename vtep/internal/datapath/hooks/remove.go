@@ -38,9 +38,19 @@ func RemoveLeftovers() error {
 			err = errors.Join(err, clearSandbox(vni, host))
 			return true
 		})
-		alive, failed := removeLeftovers(func(bpf.Attached) bool { return false })
+		alive, failed := removeLeftovers(tables.ArriveName, func(bpf.Attached) bool { return false })
 		if !alive && len(vnis) == 0 || failed != nil || time.Now().After(end) {
 			return errors.Join(err, failed)
+		}
+	}
+}
+
+// RemoveTransient removes the programs that killed transient VTEPs have left on the calling thread's host.
+func RemoveTransient() error {
+	for end := time.Now().Add(lapseWait); ; time.Sleep(lapsePoll) {
+		alive, err := removeLeftovers(tables.TransientArriveName, func(bpf.Attached) bool { return false })
+		if !alive || err != nil || time.Now().After(end) {
+			return err
 		}
 	}
 }

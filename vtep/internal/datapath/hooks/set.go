@@ -41,6 +41,7 @@ type Config struct {
 	Disable    func(error)    // called if the kernel cannot attach programs at all
 	Suspend    func(string)   // called with the reason why incoming packets miss the fast path, or ""
 	Shared     func() bool    // reports whether other VXLAN devices use the port; call RepairUnderlay after a change
+	ArriveName string         // as in tables.Config
 	Health     *health.Tracker
 	Log        *slog.Logger
 }

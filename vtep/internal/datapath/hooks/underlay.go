@@ -1,6 +1,7 @@
 package hooks
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -206,7 +207,7 @@ func (u *underlay) reconcile() (swept bool) {
 		s.cfg.Suspend("")
 	}
 	if !u.swept && s.ready() {
-		alive, err := removeLeftovers(s.cfg.Tables.IsArrive)
+		alive, err := removeLeftovers(cmp.Or(s.cfg.ArriveName, tables.ArriveName), s.cfg.Tables.IsArrive)
 		s.cfg.Health.Set(cannotRemove, "underlay", err)
 		u.swept = err == nil && (!alive || time.Since(s.opened) >= takeoverWait) // a killed daemon has a heartbeat for a moment
 	}
@@ -240,16 +241,16 @@ func (u *underlay) ahead() string {
 	return "not for incoming packets: another BPF program (tcx) is ahead of overlayd's and consumes them, at " + programs
 }
 
-// removeLeftovers detaches the underlay programs of stopped daemons, and reports whether another daemon's program is
+// removeLeftovers detaches the underlay programs of this name whose process has ended, and reports whether another one is
 // still alive.
-func removeLeftovers(own func(bpf.Attached) bool) (alive bool, err error) {
+func removeLeftovers(name string, own func(bpf.Attached) bool) (alive bool, err error) {
 	devices, err := net.Interfaces()
 	if err != nil {
 		return false, fmt.Errorf("listing the devices: %w", err)
 	}
 	for _, d := range devices {
 		err = errors.Join(err, bpf.Hook{Device: d.Index}.Remove(func(a bpf.Attached) bool {
-			if a.Name != tables.ArriveName || own(a) {
+			if a.Name != name || own(a) {
 				return false
 			}
 			headless := tables.Headless(a.ID)

@@ -261,6 +261,9 @@ const (
 	UplinkName = "overlayd_uplink"
 	FlowName   = "overlayd_flow"
 	downName   = "overlayd_down"
+
+	// TransientArriveName replaces ArriveName in a transient VTEP, so that neither it nor a daemon removes the other's program.
+	TransientArriveName = "overlayd_guest"
 )
 
 // Arguments of helpers (include/uapi/linux/bpf.h).

@@ -1,6 +1,7 @@
 package tables
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -44,6 +45,8 @@ type Config struct {
 	Health   *health.Tracker
 	Steer    *steer.Port // adds its parts to overlayd_arrive; may be nil
 	Revoked  func()      // called after each change of the Epoch; must not block or use the Tables; may be nil
+
+	ArriveName string // of the program at the underlay devices; "" = ArriveName
 
 	keepsTunnelMarks bool // for tests: as on a kernel without decapUDP
 }
@@ -124,7 +127,7 @@ func (t *Tables) open() (err error) {
 		t.decapUDP = decapUDP
 	}
 	t.peerRedirects = countsPeerRedirects()
-	t.Arrive, err = t.arriveProgram(fromEthernet).Load(ArriveName)
+	t.Arrive, err = t.arriveProgram(fromEthernet).Load(cmp.Or(t.cfg.ArriveName, ArriveName))
 	if err != nil {
 		return err
 	}
@@ -147,7 +150,7 @@ func (t *Tables) ArriveVPN() (_ *ebpf.Program, err error) {
 	t.loading.Lock()
 	defer t.loading.Unlock()
 	if t.arriveVPN == nil {
-		t.arriveVPN, err = t.arriveProgram(fromVPN).Load(ArriveName)
+		t.arriveVPN, err = t.arriveProgram(fromVPN).Load(cmp.Or(t.cfg.ArriveName, ArriveName))
 	}
 	return t.arriveVPN, err
 }
