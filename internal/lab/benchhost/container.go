@@ -10,40 +10,37 @@ import (
 	"net/netip"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/kernel/sysctl"
 )
 
 // Device names.
 const (
-	Device      = "eth0" // in a container
-	bridgeName  = "br0"
-	vxlanDevice = "vxlan0"
+	Device     = "eth0" // in a container
+	bridgeName = "br0"
 )
-
-// Tunnel describes the kernel VXLAN device of a Container.
-type Tunnel struct {
-	Local, Remote netip.Addr
-	VNI, MTU      int
-	Port          int
-	// FewPorts limits the device to 256 source ports, so that new flows cannot fill a conntrack table.
-	FewPorts bool
-}
 
 // Container is a network namespace that stands in for a container. Its zero value has nothing to close.
 type Container struct {
 	*Namespace
-	Sandbox *Namespace // has the bridge and the VXLAN device, as with Docker's overlay driver; nil = there are none
+	Sandbox *Namespace // has the tunnel, and a bridge as with Docker's overlay driver or else routes; nil = there is none
+
+	address netip.Prefix
+	tunnel  string // the name of the device in the sandbox
 }
 
-// NewContainer creates a container behind a kernel VXLAN device, whose socket is in the namespace of the calling thread.
+// NewContainer creates a container behind a tunnel of the kernel, whose outer packets are in the namespace of the calling thread.
 func NewContainer(t Tunnel, address netip.Prefix) (*Container, error) {
-	c := new(Container)
-	if err := c.build(t, address); err != nil {
+	c := &Container{address: address}
+	t.Kind = cmp.Or(t.Kind, VXLAN)
+	if err := c.build(t); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
 	return c, nil
 }
 
-func (c *Container) build(t Tunnel, address netip.Prefix) (err error) {
+func (c *Container) build(t Tunnel) (err error) {
 	c.Sandbox, err = NewNamespace()
 	if err != nil {
 		return err
@@ -53,40 +50,73 @@ func (c *Container) build(t Tunnel, address netip.Prefix) (err error) {
 		return err
 	}
 	// The device is created here and then moved. An overlayd that shares the port notices only that.
-	dev := &netlink.Vxlan{
-		LinkAttrs: netlink.LinkAttrs{Name: fmt.Sprintf("bench%d", t.VNI), MTU: t.MTU},
-		VxlanId:   t.VNI, SrcAddr: t.Local.AsSlice(), Group: t.Remote.AsSlice(), Port: t.Port, Learning: true,
+	dev := t.link()
+	err = netlink.LinkAdd(dev)
+	if errors.Is(err, unix.EOPNOTSUPP) {
+		return fmt.Errorf("the kernel has no %s: install its module %s", t.Kind, t.module())
 	}
-	if t.FewPorts {
-		dev.PortLow, dev.PortHigh = 49152, 49152+256
-	}
-	if err := netlink.LinkAdd(dev); err != nil {
-		return fmt.Errorf("create a VXLAN device, which needs the kernel module vxlan: %w", err)
+	if err != nil {
+		return fmt.Errorf("create a %s device: %w", t.Kind, err)
 	}
 	if err := netlink.LinkSetNsFd(dev, c.Sandbox.FD()); err != nil {
-		return errors.Join(fmt.Errorf("move the VXLAN device: %w", err), netlink.LinkDel(dev))
+		return errors.Join(fmt.Errorf("move the %s device: %w", t.Kind, err), netlink.LinkDel(dev))
 	}
-	if err := c.Sandbox.Do(func() error { return c.bridge(dev.Name, t.MTU) }); err != nil {
-		return fmt.Errorf("set up a VXLAN device on UDP port %d: %w", t.Port, err)
+	connect := c.route
+	if t.Kind.carriesEthernet() {
+		connect = c.bridge
 	}
-	return c.Configure(address)
-}
-
-// bridge connects the container to the VXLAN device. It runs in the sandbox.
-func (c *Container) bridge(device string, mtu int) error {
-	vxlan, err := netlink.LinkByName(device)
+	err = c.Sandbox.Do(func() error {
+		device, err := netlink.LinkByName(dev.Attrs().Name)
+		if err != nil {
+			return err
+		}
+		if err := netlink.LinkSetName(device, t.Kind.device()); err != nil {
+			return err
+		}
+		c.tunnel = t.Kind.device()
+		return connect(&t, device)
+	})
 	if err != nil {
+		return fmt.Errorf("set up %s: %w", t.String(), err)
+	}
+	if err := c.Configure(c.address); err != nil || t.Kind.carriesEthernet() {
 		return err
 	}
-	bridge := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: bridgeName, MTU: mtu}, MulticastSnooping: new(false)} // as overlayd's
-	veth := &netlink.Veth{
+	return c.Do(func() error { return netlink.RouteAdd(&netlink.Route{Dst: hostRoute(t.Peer), Gw: t.Gateway.AsSlice()}) })
+}
+
+// veth returns the pair whose other end is the container's Device.
+func (c *Container) veth(mtu int) *netlink.Veth {
+	return &netlink.Veth{
 		LinkAttrs: netlink.LinkAttrs{Name: "veth0", MTU: mtu},
 		PeerName:  Device, PeerNamespace: netlink.NsFd(c.FD()), PeerMTU: uint32(mtu),
 	}
-	return cmp.Or(netlink.LinkSetName(vxlan, vxlanDevice), netlink.LinkAdd(bridge), netlink.LinkAdd(veth),
-		netlink.LinkSetMaster(veth, bridge), netlink.LinkSetMaster(vxlan, bridge),
-		netlink.LinkSetUp(vxlan), netlink.LinkSetUp(veth), netlink.LinkSetUp(bridge))
 }
+
+// bridge connects the container to a tunnel that carries Ethernet frames. It runs in the sandbox.
+func (c *Container) bridge(t *Tunnel, device netlink.Link) error {
+	bridge := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: bridgeName, MTU: t.MTU}, MulticastSnooping: new(false)} // as overlayd's
+	veth := c.veth(t.MTU)
+	return cmp.Or(netlink.LinkAdd(bridge), netlink.LinkAdd(veth),
+		netlink.LinkSetMaster(veth, bridge), netlink.LinkSetMaster(device, bridge),
+		netlink.LinkSetUp(device), netlink.LinkSetUp(veth), netlink.LinkSetUp(bridge))
+}
+
+// route connects the container to a tunnel that carries IP packets. It runs in the sandbox.
+func (c *Container) route(t *Tunnel, device netlink.Link) error {
+	if t.Kind == WireGuard {
+		if err := configureWireGuard(device.Attrs().Index, t); err != nil {
+			return err
+		}
+	}
+	veth := c.veth(t.MTU)
+	gateway := &netlink.Addr{IPNet: hostRoute(t.Gateway), Peer: hostRoute(c.address.Addr())}
+	return cmp.Or(sysctl.Write("net/ipv4/ip_forward", "1"), netlink.LinkSetMTU(device, t.MTU), netlink.LinkSetUp(device),
+		netlink.LinkAdd(veth), netlink.AddrAdd(veth, gateway), netlink.LinkSetUp(veth),
+		netlink.RouteAdd(&netlink.Route{LinkIndex: device.Attrs().Index, Dst: hostRoute(t.Peer), Scope: netlink.SCOPE_LINK}))
+}
+
+func hostRoute(a netip.Addr) *net.IPNet { return netlink.NewIPNet(a.AsSlice()) }
 
 // Configure gives the container's Device an address and sets it up.
 func (c *Container) Configure(address netip.Prefix) error {
@@ -105,9 +135,9 @@ func (c *Container) Configure(address netip.Prefix) error {
 
 // Close removes the container, and frees the UDP port before it returns.
 func (c *Container) Close() (err error) {
-	if c.Sandbox != nil {
+	if c.tunnel != "" {
 		err = c.Sandbox.Do(func() error {
-			if l, missing := netlink.LinkByName(vxlanDevice); missing == nil {
+			if l, missing := netlink.LinkByName(c.tunnel); missing == nil {
 				return netlink.LinkDel(l)
 			}
 			return nil
