@@ -66,6 +66,7 @@ type contender struct {
 	busyPoll    int          // overlayd's busy_poll, in microseconds
 	baseline    string       // the kernel contender with the same wire and attachment
 	byDefault   bool
+	overhead    int    // bytes that its encapsulation adds; 0 = those of VXLAN
 	group       string // the report.Group that it was added for, or ""
 	rival       *rival // the tunnel that replaces VXLAN, or nil
 }

@@ -15,6 +15,9 @@
 //
 // packetrate*.go add the search for the packet rate without loss, which bench/internal/ratesearch steers.
 //
+// Two hosts without a cluster (standalone.go, overview_standalone.go) add the kernel's other tunnels and existing networks. A
+// Standalone takes the place of the daemons there.
+//
 // In a lab, an overview can add groups of two contenders. overview_local.go compares egress, a published port and one host with a
 // plain bridge (bridge.go). rival*.go compare the encrypted network with WireGuard or Nebula.
 //

@@ -22,7 +22,8 @@ func describeChoice() string {
 	}
 	fmt.Fprintf(&out, "With --to and --overview, the contenders are %s.\nTheir workloads are %s.\n--loaded adds %s.\n",
 		contenderNames(overviewContenders()), strings.Join(loads, ", "), loadedWorkload)
-	fmt.Fprintf(&out, "--packet-rate adds %s.\n\n", strings.Join(rates, ", "))
+	fmt.Fprintf(&out, "--packet-rate adds %s.\n", strings.Join(rates, ", "))
+	fmt.Fprintf(&out, "With --token, there are also the kernel's %s.\n\n", contenderNames(tunnelContenders()))
 	out.WriteString("Contenders of the full matrix; those with a star are the default:\n")
 	for _, c := range contenders() {
 		star := " "

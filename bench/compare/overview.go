@@ -64,7 +64,7 @@ func onWires(chosen []contender, wires []wire) (all []contender) {
 	return all
 }
 
-// hostPair is the two hosts of an overview: a lab, or two nodes of a cluster.
+// hostPair is the two hosts of an overview: a lab, two nodes of a cluster, or two hosts without one.
 type hostPair interface {
 	// open sets up the contenders, describes the hosts in r, and returns the MTU of each contender that can be measured.
 	open(ctx context.Context, r *report.Report) (mtus map[string]int, err error)
@@ -107,7 +107,7 @@ func newOverview(ctx context.Context, s *settings) (_ *overview, err error) {
 	if rival != nil {
 		v.Contenders = append(slices.Clip(v.Contenders), encryptedName)
 	}
-	chosen, err := chooseFrom(overviewContenders(), v.Contenders)
+	chosen, err := s.standalone.chooseContenders(v.Contenders)
 	if err != nil {
 		return nil, err
 	}
@@ -314,7 +314,7 @@ const (
 // once takes one measurement. TCP on the first wire raises o.LinkRate, which limits the UDP that follows: UDP has no
 // congestion control.
 func (v *overview) once(ctx context.Context, hosts hostPair, o *report.Overview, c *contender, size int, l *loadSpec) ([]float64, error) {
-	outer := o.Overhead
+	outer := cmp.Or(c.overhead, o.Overhead)
 	if c.kind == "" { // on an IPv6 underlay, its own IP header is longer
 		outer -= vxlanOverhead
 		size -= outer

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
-	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/overlayd/overlayd/bench/report"
 	"github.com/overlayd/overlayd/controlplane/api"
@@ -23,48 +22,33 @@ const (
 	defaultPort, defaultKernelPort = 7800, 7801
 	// maxNodeRun leaves a margin to the 15 minutes after which the daemons end a session.
 	maxNodeRun = 12 * time.Minute
-	// slowStart is the warm-up in round trips that TCP gets on a long path, and maxSlowStart its limit.
-	slowStart, maxSlowStart = 20, 3 * time.Second
 )
 
 // nodePair is a hostPair of this host and another node. Their daemons set up the contenders and send the traffic.
 type nodePair struct {
-	view        *overview
-	client      *api.Client
-	request     *overlaydv1.OpenBenchRequest
-	fixedWarmup bool                    // the user has chosen it
-	fail        context.CancelCauseFunc // ends the run
+	remotePair
+	client *api.Client
+	fail   context.CancelCauseFunc // ends the run
 
-	session  *overlaydv1.OpenBenchResponse
 	end      context.CancelFunc
 	watching sync.WaitGroup
 }
 
 func (p *nodePair) open(ctx context.Context, r *report.Report) (map[string]int, error) {
-	for _, c := range p.view.contenders {
-		p.request.Contenders = append(p.request.Contenders, c.name)
-	}
 	if err := p.checkLoaded(ctx, r); err != nil {
 		return nil, err
 	}
 	if err := p.openSession(ctx); err != nil {
 		return nil, err
 	}
-	from, to, o := p.session.Sender, p.session.Receiver, r.Overview
-	r.Environment = thisMachine()
-	r.Environment.Overlayd = from.Version
-	r.Environment.Wires = []report.Wire{{Name: wireCard.name, About: from.Device, MTU: int(from.PathMtu), Offloads: from.Offloads}}
-	o.Title, o.Overhead = fmt.Sprintf("From %s to %s", from.Node, to.Node), int(from.Overhead)
-	for _, h := range []*overlaydv1.BenchHost{from, to} {
-		o.Hosts = append(o.Hosts,
-			fmt.Sprintf("%s: %s, %s with a path MTU of %d, overlayd %s", h.Node, h.Machine, h.Device, h.PathMtu, h.Version))
-	}
+	p.describe(r)
+	from, to := p.session.Sender, p.session.Receiver
 	mtus := map[string]int{}
 	for _, name := range p.request.Contenders {
-		err := p.try(ctx, name)
+		err := p.try(ctx, p, name)
 		switch {
 		case err == nil:
-			mtus[name] = int(min(from.Mtus[name], to.Mtus[name]))
+			mtus[name] = p.mtu(name)
 		case name == underlayName:
 			r.Warnings = append(r.Warnings,
 				fmt.Sprintf("the underlay was not measured: %v. Let %s reach TCP and UDP port %d of %s, or choose another --port.",
@@ -83,9 +67,7 @@ func (p *nodePair) open(ctx context.Context, r *report.Report) (map[string]int, 
 	if err := p.checkPacketRate(ctx, r, slices.Min(slices.Collect(maps.Keys(mtus)))); err != nil {
 		return nil, err
 	}
-	start := fmt.Sprintf("measuring from %s to %s for %s; Ctrl-C stops it", from.Node, to.Node, p.view.length())
-	_, err := fmt.Fprintln(p.view.Progress, strings.Join(append(p.missingOffloads(), start), "\n"))
-	return mtus, err
+	return mtus, p.announce()
 }
 
 // checkLoaded leaves out latency under load if the daemon of this host predates it. The other node's version does not matter.
@@ -108,22 +90,6 @@ func (p *nodePair) checkLoaded(ctx context.Context, r *report.Report) error {
 	}
 	r.Warnings = append(r.Warnings, tooOld+".")
 	return nil
-}
-
-// missingOffloads returns a line for each host whose uplink lacks an offload that VXLAN traffic uses.
-func (p *nodePair) missingOffloads() (lines []string) {
-	for _, h := range []*overlaydv1.BenchHost{p.session.Sender, p.session.Receiver} {
-		var off []string
-		for _, name := range []string{"tx-tcp-segmentation", "tx-udp_tnl-segmentation", "tx-udp-segmentation", "rx-gro"} {
-			if on, known := h.Offloads[name]; known && !on {
-				off = append(off, name)
-			}
-		}
-		if off != nil {
-			lines = append(lines, fmt.Sprintf("%s on %s lacks these offloads: %s", h.Device, h.Node, strings.Join(off, ", ")))
-		}
-	}
-	return lines
 }
 
 func (p *nodePair) openSession(run context.Context) error {
@@ -152,38 +118,14 @@ func (p *nodePair) openSession(run context.Context) error {
 func sessionError(err error) error {
 	_, dial := errors.AsType[*api.DialError](err)
 	switch {
-	case dial || connect.IsWireError(err):
+	case dial:
+		return fmt.Errorf("%s. To measure without a daemon, run overlayctl bench --listen on the other host", api.Message(err))
+	case connect.IsWireError(err):
 		return errors.New(api.Message(err))
 	case connect.CodeOf(err) == connect.CodeUnimplemented:
 		return errors.New("the overlayd of this host is older than overlayctl: restart it")
 	}
 	return errors.New("the overlayd of this host stopped during the benchmark: its next start removes what is left")
-}
-
-// try checks that a contender carries TCP and UDP, which also resolves addresses and exchanges keys. It lengthens the warm-up
-// for a long path.
-func (p *nodePair) try(ctx context.Context, name string) error {
-	for _, h := range []*overlaydv1.BenchHost{p.session.Sender, p.session.Receiver} {
-		if h.Mtus[name] == 0 {
-			return fmt.Errorf("%s: %s", h.Node, h.Failures[name])
-		}
-	}
-	brief := durationpb.New(20 * time.Millisecond)
-	res, err := p.measure(ctx, name, &overlaydv1.BenchLoad{Kind: overlaydv1.BenchLoad_KIND_ROUND_TRIP, Duration: brief})
-	if err != nil {
-		return err
-	}
-	if v := p.view; !p.fixedWarmup && name == overlaydName && v.Duration < 20*time.Second {
-		v.Warmup = max(v.Warmup, min(maxSlowStart, slowStart*time.Duration(res.RoundTrips[0])*time.Microsecond).Round(10*time.Millisecond))
-	}
-	if name != underlayName { // only there does a firewall see the difference
-		return nil
-	}
-	res, err = p.measure(ctx, name, &overlaydv1.BenchLoad{Kind: overlaydv1.BenchLoad_KIND_UDP, Duration: brief, Size: 64, Rate: 5e5})
-	if err == nil && res.Sent > 0 && res.Rate == 0 {
-		return errors.New("no UDP datagram arrives")
-	}
-	return err
 }
 
 func (p *nodePair) measure(ctx context.Context, contender string, l *overlaydv1.BenchLoad) (*overlaydv1.MeasureResponse, error) {
@@ -195,13 +137,6 @@ func (p *nodePair) measure(ctx context.Context, contender string, l *overlaydv1.
 		loop.Sleep(ctx, 10*time.Second) // the session has ended, and its stream will end ctx with the cause
 	}
 	return nil, errors.New(api.Message(err))
-}
-
-func (p *nodePair) conclude(r *report.Report) {
-	r.Method.Notes = append(r.Method.Notes,
-		"The underlay and the kernel's device share the hosts with overlayd, so their packets pass its BPF programs and conntrack.")
-	r.Method.Notes = append(r.Method.Notes, p.missingOffloads()...)
-	r.Overview.Bottlenecks = bottlenecks(r, p.session.Sender, p.session.Receiver, p.view.rate)
 }
 
 func (p *nodePair) close() error {

@@ -122,7 +122,8 @@ func TestLoadedWithOldDaemon(t *testing.T) {
 	server.Protocols.SetUnencryptedHTTP2(true)
 	go server.Serve(ln)
 	defer server.Close()
-	p, r := &nodePair{view: &overview{loads: []loadSpec{connectLoad(), loadedLoad("")}}, client: api.NewClient(socket)}, new(report.Report)
+	p, r := &nodePair{client: api.NewClient(socket)}, new(report.Report)
+	p.view = &overview{loads: []loadSpec{connectLoad(), loadedLoad("")}}
 	defer p.client.Close()
 	if err := p.checkLoaded(t.Context(), r); err != nil || len(p.view.loads) != 1 || len(r.Warnings) != 1 {
 		t.Errorf("want the other workload and a warning: %v, %v, %q", err, p.view.loads, r.Warnings)

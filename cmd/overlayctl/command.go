@@ -18,6 +18,7 @@ import (
 
 	"github.com/overlayd/overlayd/bench/compare"
 	"github.com/overlayd/overlayd/bench/lab"
+	"github.com/overlayd/overlayd/cmd/internal/apiserver/hostbench"
 	"github.com/overlayd/overlayd/cmd/internal/learn"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
@@ -174,7 +175,7 @@ command line is wrong.`,
 		a.policyCommand(), a.dockerCommand(), a.cniCommand())
 	addGroup(root, "Add and remove hosts", a.initCommand(), a.joinCommand(), a.tokenCommand(), a.leaveCommand(), a.uninstallCommand())
 	addGroup(root, "Maintain the cluster", a.nodeCommand(), a.clusterCommand(), a.backupCommand(), a.restoreCommand())
-	bench := compare.Command()
+	bench := compare.CommandWith(&hostbench.Standalone{DockerSocket: a.dockerSocket()})
 	completeFlag(bench, "to", a.completeNode())
 	addGroup(root, "Learn and measure", learn.Command(), lab.Command(), bench)
 	root.AddCommand(manCommand())

@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/overlayd/overlayd/cmd/internal/apiserver/hostbench"
 	"github.com/overlayd/overlayd/cmd/internal/learn"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/internal/lab/userns"
@@ -15,6 +16,7 @@ import (
 
 func main() {
 	userns.Init()
+	hostbench.Main()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	learn.Main(ctx)

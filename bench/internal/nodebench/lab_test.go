@@ -71,7 +71,9 @@ networks:
 	l.Lab, err = testbed.Up(t.Context(), sc, testbed.Options{Overlayd: daemon, Overlayctl: l.overlayctl})
 	must(t, err)
 	t.Cleanup(func() { must(t, l.Close()) })
-	doctortest.AtEnd(t, func() []string { return []string{l.Host("h1").Socket()} })
+	if sc.HasCluster() {
+		doctortest.AtEnd(t, func() []string { return []string{l.Host("h1").Socket()} })
+	}
 	return l
 }
 
@@ -88,6 +90,11 @@ func (p process) text() string {
 
 func (l *lab) start(place string, args ...string) process {
 	l.t.Helper()
+	return l.startWith(place, func(process) {}, args...)
+}
+
+func (l *lab) startWith(place string, prepare func(process), args ...string) process {
+	l.t.Helper()
 	if _, err := exec.LookPath(args[0]); err != nil {
 		l.t.Skip("needs " + args[0])
 	}
@@ -98,6 +105,7 @@ func (l *lab) start(place string, args ...string) process {
 	defer out.Close()
 	p := process{exec.CommandContext(l.t.Context(), args[0], args[1:]...), out.Name()}
 	p.Stdout, p.Stderr = out, out
+	prepare(p)
 	must(l.t, ns.Start(p.Cmd))
 	l.t.Cleanup(func() { _ = p.Wait() })
 	return p
@@ -126,6 +134,11 @@ func (l *lab) bench(flags string) *report.Report {
 	l.t.Helper()
 	path := filepath.Join(l.Dir(), "bench.json")
 	l.finish(l.ctl("h1", "bench --to h2 --json "+path+" "+flags), 0, "(?s)round 1 of.*From h1 to h2")
+	return l.read(path)
+}
+
+func (l *lab) read(path string) *report.Report {
+	l.t.Helper()
 	f, err := os.Open(path)
 	must(l.t, err)
 	defer f.Close()
@@ -139,7 +152,12 @@ func (l *lab) bench(flags string) *report.Report {
 // await waits until state returns "".
 func (l *lab) await(state func() string) {
 	l.t.Helper()
-	for end := time.Now().Add(time.Minute); ; time.Sleep(200 * time.Millisecond) {
+	l.awaitFor(time.Minute, state)
+}
+
+func (l *lab) awaitFor(limit time.Duration, state func() string) {
+	l.t.Helper()
+	for end := time.Now().Add(limit); ; time.Sleep(200 * time.Millisecond) {
 		if s := state(); s == "" {
 			return
 		} else if time.Now().After(end) {

@@ -31,9 +31,9 @@ func feature(v VTEP, name string) vtep.Feature {
 }
 
 // awaitPath returns the path to a peer, once the probes have found its MTU.
-func awaitPath(ctx context.Context, v VTEP, peer netip.Addr) (path vtep.PathStatus, _ error) {
+func awaitPath(ctx context.Context, v VTEP, peer netip.Addr, wait time.Duration) (path vtep.PathStatus, _ error) {
 	probes := feature(v, vtep.FeaturePathProbes).On
-	for end := time.Now().Add(pathWait); ; {
+	for end := time.Now().Add(wait); ; {
 		for _, p := range v.Paths() {
 			if p.Peer == peer {
 				path = p

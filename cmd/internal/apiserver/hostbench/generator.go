@@ -16,7 +16,7 @@ import (
 	"github.com/overlayd/overlayd/internal/lab/benchhost"
 )
 
-// A generator is the daemon's binary, run under another name. In the daemon itself, the traffic would take the Go scheduler
+// A generator is this program, run under another name. In the program itself, the traffic would take the Go scheduler
 // from the workers, which would distort the results and delay other containers.
 const generatorName = "overlayd-bench"
 
@@ -33,8 +33,11 @@ type outcome struct {
 	Error  string
 }
 
-// Main runs a generator and exits, if the process was started as one. Otherwise it returns.
+// Main runs a generator or a sweeper and exits, if the process was started as one. Otherwise it returns.
 func Main() {
+	if os.Args[0] == sweeperName {
+		sweeperMain()
+	}
 	if os.Args[0] != generatorName {
 		return
 	}
@@ -58,12 +61,12 @@ func Main() {
 			os.Exit(1)
 		}
 	}()
-	_, _ = io.Copy(io.Discard, os.Stdin) // ends when the daemon dies
+	_, _ = io.Copy(io.Discard, os.Stdin) // ends when the parent dies
 	os.Exit(0)
 }
 
 // generate starts a generator in a namespace and waits for its outcome. The caller must call stop, also after an error.
-func generate(ctx context.Context, ns *benchhost.Namespace, t task) (_ *overlaydv1.MeasureResponse, stop func(), _ error) {
+func generate(ctx context.Context, ns load.Namespace, t task) (_ *overlaydv1.MeasureResponse, stop func(), _ error) {
 	ctx, kill := context.WithCancel(ctx)
 	cmd := exec.CommandContext(ctx, "/proc/self/exe") // also works after an upgrade has replaced the file
 	cmd.Args, cmd.Env, cmd.Stderr = []string{generatorName}, []string{}, os.Stderr
@@ -78,7 +81,8 @@ func generate(ctx context.Context, ns *benchhost.Namespace, t task) (_ *overlayd
 	}
 	var out outcome
 	if err := cmp.Or(json.NewEncoder(stdin).Encode(t), json.NewDecoder(stdout).Decode(&out)); err != nil {
-		return nil, stop, fmt.Errorf("the traffic generator ended without a result (%v): see the log of overlayd", err)
+		return nil, stop, fmt.Errorf("the traffic generator ended without a result (%v): "+
+			"see the log of overlayd, or the output of overlayctl", err)
 	}
 	if out.Error != "" {
 		return nil, stop, errors.New(out.Error)

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/overlayd/overlayd/bench/load"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/addr"
@@ -37,69 +38,107 @@ func (s side) prefix() netip.Prefix { return netip.PrefixFrom(s.address(), 24) }
 func (s side) mac() addr.MAC        { return addr.MAC{2, 0, 198, 18, 0, byte(s)} }
 func (s side) other() side          { return senderSide + receiverSide - s }
 
+// gateway is the router of the containers whose tunnel carries IP packets.
+func gateway() netip.Addr { return netip.AddrFrom4([4]byte{198, 18, 0, 254}) }
+
 // host is what a session has set up on this host.
 type host struct {
-	vtep VTEP
+	vtep VTEP // nil: a host without a daemon could not start one
 	req  *peerv1.BenchRequest
 	peer netip.Addr // the identifying address of the other host
+	side side
 
-	path       vtep.PathStatus
-	info       *overlaydv1.BenchHost
-	containers map[string]*benchhost.Namespace // by contender; the underlay has none
-	undo       []func() error
+	path vtep.PathStatus
+	info *overlaydv1.BenchHost
+	ends map[string]end // by contender
+	undo []func() error
 }
 
-// setUp creates the contenders. One that fails is recorded in h.info and does not stop the others.
+// end is this host's end of a contender.
+type end struct {
+	namespace  load.Namespace
+	own, other netip.Addr // a receiver listens at own, and a sender sends to other
+	mtu        int
+}
+
+// container returns the end that is a container of the session.
+func (h *host) container(ns load.Namespace, mtu int) end {
+	return end{ns, h.side.address(), h.side.other().address(), mtu}
+}
+
+// bare returns the end that is the host itself.
+func (h *host) bare(own netip.Addr) end {
+	return end{(*benchhost.Namespace)(nil), own, h.path.Remote, int(h.path.PathMTU)}
+}
+
+// setUp creates the contenders of a node.
 func (h *host) setUp(ctx context.Context, s side) (err error) {
-	h.path, err = awaitPath(ctx, h.vtep, h.peer)
+	h.side = s
+	h.path, err = awaitPath(ctx, h.vtep, h.peer, pathWait)
 	if err != nil {
 		return err
 	}
-	h.info, h.containers = describe(&h.path), map[string]*benchhost.Namespace{}
-	for i, name := range contenders {
+	return h.addAll(ctx, contenders, h.add)
+}
+
+// addAll calls add for the known contenders that were asked for. One that fails is recorded in h.info and does not stop the others.
+func (h *host) addAll(ctx context.Context, known []string, add func(name string, vni addr.VNI) (end, error)) error {
+	h.info, h.ends = describe(&h.path), map[string]end{}
+	for i, name := range known {
 		if !slices.Contains(h.req.Open.Contenders, name) {
 			continue
 		}
-		mtu, err := h.add(name, addr.VNI(h.req.Vni)+addr.VNI(i), s)
-		if err == nil && s == receiverSide {
-			err = h.listen(ctx, name)
+		e, err := add(name, addr.VNI(h.req.Vni)+addr.VNI(i))
+		if err == nil && h.side == receiverSide {
+			err = h.listen(ctx, e)
 		}
 		if err != nil {
 			h.info.Failures[name] = err.Error()
 		} else {
-			h.info.Mtus[name] = uint32(mtu)
+			h.ends[name], h.info.Mtus[name] = e, uint32(e.mtu)
 		}
 	}
-	h.info.NoFastPath = feature(h.vtep, vtep.FeatureFastPath).Reason // the programs are attached with the first network
+	if h.vtep != nil {
+		h.info.NoFastPath = feature(h.vtep, vtep.FeatureFastPath).Reason // the programs are attached with the first network
+	}
 	return context.Cause(ctx)
 }
 
-// add creates a contender and returns its MTU.
-func (h *host) add(name string, vni addr.VNI, s side) (int, error) {
+// add creates a contender of a node.
+func (h *host) add(name string, vni addr.VNI) (end, error) {
 	switch name {
 	case underlay:
-		return int(h.path.PathMTU), nil
+		// The sender chooses the address, and NAT may translate it.
+		if slices.ContainsFunc(h.vtep.Status().Addresses, netip.Addr.Is6) {
+			return h.bare(netip.IPv6Unspecified()), nil
+		}
+		return h.bare(netip.IPv4Unspecified()), nil
 	case kernel:
-		t := benchhost.Tunnel{
-			Local:    h.path.Local,
-			Remote:   h.path.Remote,
-			VNI:      int(vni),
-			MTU:      int(h.path.OverlayMTU),
-			Port:     int(h.req.Open.KernelPort),
-			FewPorts: true,
-		}
-		c, err := benchhost.NewContainer(t, s.prefix())
-		if err != nil {
-			return 0, err
-		}
-		h.containers[name], h.undo = c.Namespace, append(h.undo, c.Close)
-		return t.MTU, nil
+		return h.addTunnel(benchhost.Tunnel{MTU: int(h.path.OverlayMTU), Port: int(h.req.Open.KernelPort)}, vni)
 	}
+	return h.addNetwork(name, vni)
+}
+
+// addTunnel creates a container behind a tunnel of the kernel. It fills in the addresses.
+func (h *host) addTunnel(t benchhost.Tunnel, vni addr.VNI) (end, error) {
+	t.Local, t.Remote, t.VNI, t.FewPorts = h.path.Local, h.path.Remote, int(vni), true
+	t.Peer, t.Gateway = h.side.other().address(), gateway()
+	c, err := benchhost.NewContainer(t, h.side.prefix())
+	if err != nil {
+		return end{}, err
+	}
+	h.undo = append(h.undo, c.Close)
+	return h.container(c.Namespace, t.MTU), nil
+}
+
+// addNetwork creates a container on a network of the VTEP.
+func (h *host) addNetwork(name string, vni addr.VNI) (end, error) {
+	s := h.side
 	ns, err := benchhost.NewNamespace()
 	if err != nil {
-		return 0, err
+		return end{}, err
 	}
-	h.containers[name], h.undo = ns, append(h.undo, ns.Close)
+	h.undo = append(h.undo, ns.Close)
 	network := "_bench-" + name // users cannot choose such a name
 	h.undo = append(h.undo, func() error {
 		if err := h.vtep.RemoveNetwork(network); !errors.Is(err, vtep.ErrNoNetwork) {
@@ -129,22 +168,14 @@ func (h *host) add(name string, vni addr.VNI, s side) (int, error) {
 		}},
 	})[0]
 	if res.Attachments == nil {
-		return 0, res.Err
+		return end{}, res.Err
 	}
-	return int(res.Attachments[0].MTU), cmp.Or(res.Err, res.Attachments[0].Err)
+	return h.container(ns, int(res.Attachments[0].MTU)), cmp.Or(res.Err, res.Attachments[0].Err)
 }
 
 // listen starts the receiving generator of a contender.
-func (h *host) listen(ctx context.Context, name string) error {
-	at := receiverSide.address()
-	if name == underlay {
-		// The sender chooses the address, and NAT may translate it.
-		at = netip.IPv4Unspecified()
-		if slices.ContainsFunc(h.vtep.Status().Addresses, netip.Addr.Is6) {
-			at = netip.IPv6Unspecified()
-		}
-	}
-	_, stop, err := generate(ctx, h.containers[name], h.task(at, nil))
+func (h *host) listen(ctx context.Context, e end) error {
+	_, stop, err := generate(ctx, e.namespace, h.task(e.own, nil))
 	h.undo = append(h.undo, func() error { stop(); return nil })
 	return err
 }

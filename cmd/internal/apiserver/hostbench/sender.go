@@ -116,7 +116,7 @@ func (s *Service) Measure(ctx context.Context, req *overlaydv1.MeasureRequest) (
 	select {
 	case x.jobs <- func(ctx context.Context, p *pair) {
 		defer close(finished)
-		res, err = p.measure(ctx, req)
+		res, err = p.measure(ctx, req, p.ask)
 		if ctx.Err() != nil {
 			res, err = nil, ended
 		}
@@ -130,9 +130,13 @@ func (s *Service) Measure(ctx context.Context, req *overlaydv1.MeasureRequest) (
 	}
 }
 
+// asker sends a request to the receiver, and waits for the response.
+type asker func(context.Context, *peerv1.BenchRequest) (*peerv1.BenchResponse, error)
+
 // measure runs one load. For bulk TCP and UDP, both hosts watch their cores meanwhile.
-func (p *pair) measure(ctx context.Context, req *overlaydv1.MeasureRequest) (*overlaydv1.MeasureResponse, error) {
-	if p.info.Mtus[req.Contender] == 0 {
+func (h *host) measure(ctx context.Context, req *overlaydv1.MeasureRequest, ask asker) (*overlaydv1.MeasureResponse, error) {
+	e, exists := h.ends[req.Contender]
+	if !exists {
 		return nil, api.Errorf(api.Invalid, "contender", "%.40q is not set up in this session", req.Contender)
 	}
 	var watching errgroup.Group
@@ -140,13 +144,9 @@ func (p *pair) measure(ctx context.Context, req *overlaydv1.MeasureRequest) (*ov
 	var there *peerv1.BenchResponse
 	if window := load.CPUWindow(req.Load); window != nil {
 		watching.Go(func() (err error) { here, err = watchCPU(ctx, window); return err })
-		watching.Go(func() (err error) { there, err = p.ask(ctx, &peerv1.BenchRequest{Load: window}); return err })
+		watching.Go(func() (err error) { there, err = ask(ctx, &peerv1.BenchRequest{Load: window}); return err })
 	}
-	to := receiverSide.address()
-	if req.Contender == underlay {
-		to = p.path.Remote
-	}
-	res, stop, err := generate(ctx, p.containers[req.Contender], p.task(to, req.Load))
+	res, stop, err := generate(ctx, e.namespace, h.task(e.other, req.Load))
 	stop()
 	if err := cmp.Or(err, watching.Wait()); err != nil {
 		return nil, err

@@ -78,8 +78,7 @@ func (s *Service) hold(ctx context.Context, peer *statev1.Node, req *peerv1.Benc
 	case <-time.After(cleanupWait):
 		return api.Errorf(api.Refused, "", "a benchmark with %s is running: wait until it has ended", s.current.Load().peer.Name)
 	}
-	tooLong := fmt.Errorf("a benchmark may take %v at most: use fewer rounds or a shorter duration", maxSession)
-	ctx, cancel := context.WithTimeoutCause(ctx, maxSession, tooLong)
+	ctx, cancel := limitSession(ctx)
 	defer cancel()
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
@@ -101,13 +100,17 @@ func (s *Service) hold(ctx context.Context, peer *statev1.Node, req *peerv1.Benc
 	return err
 }
 
+// limitSession returns a context that ends after maxSession.
+func limitSession(ctx context.Context) (context.Context, context.CancelFunc) {
+	tooLong := fmt.Errorf("a benchmark may take %v at most: use fewer rounds or a shorter duration", maxSession)
+	return context.WithTimeoutCause(ctx, maxSession, tooLong)
+}
+
 // check validates the first request. It may come from another node, which must not get a container on a real network.
 func check(req *peerv1.BenchRequest, networks []*statev1.Network) error {
 	open := req.GetOpen()
-	for _, port := range []uint32{open.GetPort(), open.GetKernelPort()} {
-		if port < 1024 || port > 65535 {
-			return api.Errorf(api.Invalid, "", "port %d is out of range: choose one from 1024 to 65535", port)
-		}
+	if err := cmp.Or(checkPort(open.GetPort()), checkPort(open.GetKernelPort())); err != nil {
+		return err
 	}
 	for _, name := range open.Contenders {
 		if !slices.Contains(contenders, name) {
@@ -116,6 +119,13 @@ func check(req *peerv1.BenchRequest, networks []*statev1.Network) error {
 	}
 	if !free(req.Vni, networks) {
 		return api.Errorf(api.Refused, "", "the VNIs from %d on are not free for a benchmark: try again", req.Vni)
+	}
+	return nil
+}
+
+func checkPort(port uint32) error {
+	if port < 1024 || port > 65535 {
+		return api.Errorf(api.Invalid, "", "port %d is out of range: choose one from 1024 to 65535", port)
 	}
 	return nil
 }
