@@ -40,11 +40,19 @@ func TestOverview(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v\n%s%s", err, progress, out)
 	}
-	// On a busy machine, the CPU time may be unreliable or have no ratio.
-	const costs, medians = `(  \w+ +\d +\d+ \[\d+, \d+\] +[-\d.]+ \[.*\n){4}`, `(  \w+( +[\d.]+\*?){7}\n){5}`
-	complete := regexp.MustCompile(`\+CPU s/GB\n` + costs + `(?s:.*)UDP kpps\n` + medians + `  overlayd/kernel.*\n.*\n.*\n +verdict`)
-	if !complete.MatchString(out) || regexp.MustCompile(`.{101}`).MatchString(out) {
-		t.Errorf("want complete costs and medians, and 100 columns:\n%s", out)
+	if !regexp.MustCompile(`(?s)Cost against.*overlayd/kernel.*verdict`).MatchString(out) || regexp.MustCompile(`.{101}`).MatchString(out) {
+		t.Errorf("want costs, verdicts and 100 columns:\n%s", out)
+	}
+	r, err := readReport(data)
+	if err != nil || len(r.Overview.Costs) != 4 {
+		t.Fatalf("%v: %+v", err, r)
+	}
+	for _, c := range r.Overview.Costs {
+		// On a busy machine, CPU time is measured but gives no cost.
+		hasCPU := r.Result(c.Contender, fourFlows, cpuPerGB) != nil && r.Result(c.Contender, packetWorkload, cpuPerPacket) != nil
+		if c.Rank == 0 || c.Throughput == nil || c.RoundTrip == nil || !hasCPU {
+			t.Errorf("incomplete cost %+v:\n%s", c, out)
+		}
 	}
 	if again, _, err := bench(t, "show", data); err != nil || again != out {
 		t.Errorf("show: %v\n%s", err, again)

@@ -140,8 +140,8 @@ func (s *schedule) missedPrecision(r *report.Report) []string {
 }
 
 func reachedPrecision(share float64) string {
-	if share >= 10 {
-		return "none"
+	if share > 1 {
+		return "over 100%"
 	}
 	return fmt.Sprintf("%.1f%%", 100*share)
 }

@@ -12,7 +12,7 @@ import (
 // Cost is what a contender of an Overview loses or adds against the underlay. A nil figure was not measured, or is unreliable.
 type Cost struct {
 	Contender string `json:"contender"`
-	// Rank orders the contenders by Throughput, from 1. Those that the rounds cannot tell apart share a rank. 0 = no interval.
+	// Rank orders the contenders by Throughput, from 1. A rank ends at one that is worse than its first. 0 = no interval.
 	Rank         int       `json:"rank,omitempty"`
 	Throughput   *Estimate `json:"throughput_share,omitempty"` // of the underlay's, with four TCP flows or else one
 	RoundTrip    *Estimate `json:"added_round_trip_us,omitempty"`
@@ -160,7 +160,7 @@ func (r *Report) costSection(costs []cost) *section {
 		})
 	}
 	s.Verdict = []string{fmt.Sprintf("Brackets hold 95 %% confidence intervals. Throughput and CPU s/GB are from %s. "+
-		"CPU time is that of both hosts. Data paths share a rank if the rounds do not tell their throughput apart.", r.bulkWorkload())}
+		"CPU time is that of both hosts. A rank ends where the throughput is certainly below that of its first data path.", r.bulkWorkload())}
 	return s
 }
 
@@ -175,6 +175,7 @@ func (a added) format(mostDigits int) string {
 // costPlot draws each contender's share of the underlay's throughput with its interval, or returns nil.
 func (r *Report) costPlot(costs []cost) *plot {
 	var all []bar
+	limit := 150.0 // the interval of a few rounds can be so wide that no bar would be left to see
 	for _, x := range costs {
 		share := x.share.Times(100)
 		if !share.Known() {
@@ -183,7 +184,8 @@ func (r *Report) costPlot(costs []cost) *plot {
 		if !share.Bounded() {
 			share.Low, share.High = share.Value, share.Value
 		}
+		limit = max(limit, share.Value)
 		all = append(all, bar{name: x.contender.Name, color: r.color(x.contender), label: number(share.Value, 0) + " %", Interval: share})
 	}
-	return barPlot("Share of the underlay's throughput, with 95 % intervals", all)
+	return barPlot("Share of the underlay's throughput, with 95 % intervals", all, limit)
 }

@@ -62,6 +62,14 @@ func TestCosts(t *testing.T) {
 	}
 }
 
+func TestWideIntervalLeavesTheBars(t *testing.T) {
+	r := costRun()
+	r.Result("slow", fourFlows, throughputMetric).Samples[0].Value /= 1000
+	if svg := r.costPlot(r.costs()).svg(0, 0); !regexp.MustCompile(`class="bar" [^>]* width="1\d\d\.`).MatchString(svg) {
+		t.Errorf("no bar has 100 pixels:\n%s", svg)
+	}
+}
+
 // TestCostsOfOlderReleases has a run whose CPU time includes that of other programs.
 func TestCostsOfOlderReleases(t *testing.T) {
 	r := costRun()

@@ -66,17 +66,17 @@ type bar struct {
 	apart              bool // a gap precedes it
 }
 
-// barPlot returns nil if no bar has a length.
-func barPlot(title string, bars []bar) *plot {
+// barPlot cuts whiskers at limit. It returns nil if no bar has a length.
+func barPlot(title string, bars []bar, limit float64) *plot {
 	most, left := 0.0, 0
 	for _, b := range bars {
-		most, left = max(most, b.High), max(left, min(220, 12+7*len(b.name)))
+		most, left = max(most, min(limit, b.High)), max(left, min(220, 12+7*len(b.name)))
 	}
 	if most == 0 {
 		return nil
 	}
 	p := newPlot(title)
-	x := func(v float64) float64 { return float64(left) + max(0, v)/most*float64(plotWidth-left-56) }
+	x := func(v float64) float64 { return float64(left) + min(1, max(0, v)/most)*float64(plotWidth-left-56) }
 	for _, b := range bars {
 		if b.apart {
 			p.y += barRow / 2
@@ -104,7 +104,7 @@ func (r *Report) bars(titlePrefix string, contenders []Contender, w *Workload, m
 			})
 		}
 	}
-	return barPlot(titlePrefix+fmt.Sprintf("%s, %s (%s is better)", w.Name, m.Title, m.Better), all)
+	return barPlot(titlePrefix+fmt.Sprintf("%s, %s (%s is better)", w.Name, m.Title, m.Better), all, math.Inf(1))
 }
 
 // curve is one line of a plot.
