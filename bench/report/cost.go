@@ -160,7 +160,8 @@ func (r *Report) costSection(costs []cost) *section {
 		})
 	}
 	s.Verdict = []string{fmt.Sprintf("Brackets hold 95 %% confidence intervals. Throughput and CPU s/GB are from %s. "+
-		"CPU time is that of both hosts. A rank ends where the throughput is certainly below that of its first data path.", r.bulkWorkload())}
+		"CPU time is that of both hosts. A rank ends where the throughput is certainly below that of its first data path.",
+		r.bulkWorkload())}
 	return s
 }
 
