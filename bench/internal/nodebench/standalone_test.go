@@ -5,6 +5,8 @@ package nodebench
 import (
 	"context"
 	"fmt"
+	"net"
+	"net/http"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -32,20 +34,40 @@ func (l *lab) addNetwork() {
 	}
 }
 
+// fakeDocker makes c1 the Docker container "web".
+func (l *lab) fakeDocker() {
+	socket := filepath.Join(l.Dir(), "docker.sock")
+	ln, err := net.Listen("unix", socket)
+	must(l.t, err)
+	pid := l.start("c1", "sleep", "infinity").Process.Pid
+	engine := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !strings.HasSuffix(r.URL.Path, "/containers/web/json") {
+			http.Error(w, `{"message":"No such container"}`, http.StatusNotFound)
+			return
+		}
+		fmt.Fprintf(w, `{"State":{"Pid":%d}}`, pid)
+	})}
+	go engine.Serve(ln)
+	l.t.Cleanup(func() { engine.Close() })
+	l.t.Setenv("DOCKER_HOST", "unix://"+socket)
+}
+
 // TestStandalone measures both directions with one listener, through a narrow hop that drops ICMP.
 func TestStandalone(t *testing.T) {
 	l := plainHosts(t, func(sc *testbed.Scenario) { sc.Router = testbed.RouterSpec{MTU: 1300, DropICMP: testbed.DropAll} })
 	l.addNetwork()
+	l.fakeDocker()
 	l.loadTunnelModules()
 	awaitSame := l.remember()
 	to := l.listen("--runs 2 --network mine=" + l.Container("c2").NetNS())
-	mine := " --network mine=" + l.Container("c1").NetNS()
+	const mine = " --network mine=web"
 
 	// Mistakes do not use up a run.
 	l.finish(l.plainCtl("h1", "bench --to 198.51.100.1 --token "+strings.Repeat("A", 26)), 1, "has another token")
 	l.awaitText(to.process, "refused 192.0.2.1")
 	l.finish(l.plainCtl("h1", to.command+"--network other="+l.Container("c1").NetNS()), 1, `no data path "other"`)
 	l.finish(l.plainCtl("h1", to.command+"--network mine="+l.Host("h1").NetNS()), 1, "the host's own network")
+	l.finish(l.plainCtl("h1", to.command+"--network mine=db"), 1, "No such container.*docker ps")
 
 	page := filepath.Join(l.Dir(), "bench.html")
 	r := l.measure(to, glance+"--workloads tcp-1,size-mtu --html "+page+mine)
