@@ -83,7 +83,7 @@ func converse(ctx context.Context, conn *control.Conn) (context.Context, dialogu
 			return nil, errDone
 		}
 		if m.Ended != "" {
-			return nil, fmt.Errorf("%v: %s", conn.Remote, printable.Line(m.Ended))
+			return nil, fmt.Errorf("%v has ended the session: %s", conn.Remote, printable.Line(m.Ended))
 		}
 		return m, nil
 	})
