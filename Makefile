@@ -11,6 +11,7 @@
 #   BENCH      pattern that selects Go benchmarks (.)
 #   BENCHFLAGS more flags for overlayctl bench in make bench, such as --rounds 3
 #   BENCHTIME  duration of each micro-benchmark (1s)
+#   TOOLTIME   rounds or time of each comparison in make bench-tools (20x); 20s ends the whole run in about three minutes
 #   COSTTIME   duration of each of the six rounds of a benchmark in bench-costs (300ms)
 #   FUZZ       pattern that selects fuzz targets (.)
 #   FUZZTIME   duration of each fuzz target (20s)
@@ -30,6 +31,7 @@ GO        ?= go
 # checkout that belongs to another user.
 STAMP     := -buildvcs=$(if $(shell git rev-parse --verify -q HEAD 2>/dev/null),true,false)
 BENCHTIME ?= 1s
+TOOLTIME  ?= 20x
 BENCH     ?= .
 COSTTIME  ?= 300ms
 FUZZTIME  ?= 20s
@@ -184,9 +186,9 @@ bench-all: build ## run the full matrix of contenders and workloads, in half an 
 	@exec ./bin/overlayctl bench --json bench.json --html bench.html
 
 .PHONY: bench-tools
-bench-tools: ## compare the figures of overlayctl bench --to with those of iperf3 and sockperf (root)
+bench-tools: ## compare the figures of overlayctl bench --to with those of iperf3 and sockperf; TOOLTIME=20s shortens it (root)
 	@$(need-root)
-	$(GO) test $(TAGS) -run '^$$' -bench '^BenchmarkAgreement$$/$(BENCH)' -benchtime 9x -timeout 30m ./bench/internal/nodebench
+	$(GO) test $(TAGS) -run '^$$' -bench '^BenchmarkAgreement$$/$(BENCH)' -benchtime $(TOOLTIME) -timeout 0 ./bench/internal/nodebench
 
 .PHONY: bench-micro
 bench-micro: ## run the Go benchmarks of the packet path and the control plane: time and allocations
