@@ -92,7 +92,7 @@ func trialTime(duration time.Duration) time.Duration {
 
 // searchSeconds estimates the time of a search that the path limits. Other searches end after one trial.
 func searchSeconds(duration time.Duration) float64 {
-	const trials, pause = 7, 0.1
+	const trials, pause = 6, 0.06
 	return trials * (trialTime(duration).Seconds() + pause)
 }
 

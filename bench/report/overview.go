@@ -76,6 +76,9 @@ func (r *Report) sections() (all []section) {
 		all = append(all, s)
 	}
 	if s := r.rateSection(); s != nil {
+		if len(r.headlines()) == 0 { // the summaries would only list names
+			all = []section{{Title: r.Overview.Title}}
+		}
 		all = append(all, *s)
 	}
 	for _, g := range r.groups() {
@@ -149,7 +152,9 @@ func (res *Result) mark() string {
 func (p *printer) section(s *section) {
 	p.printf("\n")
 	p.text("", s.Title)
-	p.fold(s.Rows)
+	if s.Rows != nil {
+		p.fold(s.Rows)
+	}
 	for _, line := range s.Verdict {
 		p.text("", line)
 	}

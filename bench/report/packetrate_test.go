@@ -82,6 +82,9 @@ func TestRateSection(t *testing.T) {
 	if strings.Contains(text.String(), "receiver:") {
 		t.Errorf("the text explains a limit that no row has:\n%s", &text)
 	}
+	if strings.Contains(text.String(), " kernel\n") {
+		t.Errorf("the text has a summary without columns:\n%s", &text)
+	}
 	for _, want := range []string{"sender: The generator", `aria-label="Packet rate without loss`} {
 		if !strings.Contains(page.String(), want) {
 			t.Errorf("the page lacks %q", want)
