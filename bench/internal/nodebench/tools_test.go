@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"os/exec"
 	"regexp"
 	"strconv"
 	"strings"
@@ -74,11 +75,14 @@ func agreement(ratio stats.Interval) string {
 
 // compare runs the rounds of a workload in a lab of its own.
 func (t tool) compare(b *testing.B, link string) (rounds []stats.Pair) {
+	if _, err := exec.LookPath(t.name); err != nil {
+		b.Skip("needs " + t.name)
+	}
 	l := up(b, nil)
 	if link != "unlimited" {
 		l.run("h1", "tc qdisc add dev eth0 root tbf burst 256k latency 20ms rate "+link)
 	}
-	l.start("c2", strings.Fields(t.server)...)
+	l.startBesideDaemon("c2", "h2", t.server)
 	l.await(func() string {
 		if l.run("c2", "ss -Hlnt") == "" {
 			return t.name + " does not listen"
@@ -105,7 +109,7 @@ func (t tool) measureOwn(l *lab) float64 {
 }
 
 func (t tool) measure(l *lab) float64 {
-	out := l.run("c1", t.client+" "+l.Container("c2").Overlays("blue")[0].String())
+	out := l.finish(l.startBesideDaemon("c1", "h1", t.client+" "+l.Container("c2").Overlays("blue")[0].String()), 0, "")
 	found := regexp.MustCompile(t.pattern).FindStringSubmatch(out)
 	if found == nil {
 		l.t.Fatalf("%s has printed no result:\n%s", t.name, out)
@@ -113,4 +117,14 @@ func (t tool) measure(l *lab) float64 {
 	v, err := strconv.ParseFloat(found[1], 64)
 	must(l.t, err)
 	return v * t.scale
+}
+
+// startBesideDaemon starts a tool with the share of the cores that the generators of --to have. The scheduler divides the cores
+// between sessions (autogroup), and those generators inherit the raised priority of their daemon's.
+func (l *lab) startBesideDaemon(place, host, command string) process {
+	group, _ := os.ReadFile(fmt.Sprintf("/proc/%d/autogroup", l.Host(host).PID())) // the kernel may lack autogroups
+	if _, nice, ok := strings.Cut(strings.TrimSpace(string(group)), " nice "); ok {
+		return l.start(place, "setsid", "--wait", "sh", "-c", "echo "+nice+" >/proc/self/autogroup && exec "+command)
+	}
+	return l.start(place, strings.Fields(command)...)
 }
