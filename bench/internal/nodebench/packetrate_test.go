@@ -23,9 +23,9 @@ func TestPacketRate(t *testing.T) {
 	l.run("h1", "tc qdisc add dev eth0 root tbf burst 2k limit 10k rate 2mbit")
 	r := l.bench(flags)
 	for _, name := range []string{"kernel", "overlayd"} {
-		// A starved sender gets less than the link. Nobody gets more, except for the bucket.
+		// A starved sender gets less than the link. Nobody gets more, except for the bucket and the queue.
 		got := r.Result(name, "rate-64", report.LosslessMetric)
-		if got == nil || got.Median == 0 || got.Median > 1.25*2e3/frameBits || got.Limit == report.OfferLimit {
+		if got == nil || got.Median == 0 || got.Median > 1.5*2e3/frameBits || got.Limit == report.OfferLimit {
 			t.Errorf("%s on a link of 2 Mb/s: %+v", name, got)
 		}
 	}

@@ -86,7 +86,8 @@ func TestStandalone(t *testing.T) {
 	}
 
 	there, back := l.received("h2", "eth0"), l.received("h1", "eth0")
-	r = l.measure(to, glance+"--workloads tcp-1,rtt-tcp --reverse"+mine)
+	r = l.measure(to, glance+"--workloads tcp-1,rtt-tcp,rate-64 --reverse"+mine)
+	wantContenders(t, r, "rate-64", "peak", "underlay", "kernel", "overlayd", "userspace", "encrypted", "mine")
 	wantContenders(t, r, "tcp-1", "throughput", "underlay", "kernel", "overlayd", "userspace", "encrypted", "mine")
 	there, back = l.received("h2", "eth0")-there, l.received("h1", "eth0")-back
 	if back < there+1e6 || !strings.HasPrefix(r.Overview.Title, "From 198.51.100.1") {
