@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/internal/diagnosis/cause"
 )
 
 // held returns the subjects that doctor reports as held against the manager's state. Only a rollback excuses that.
@@ -32,14 +31,14 @@ func (b *bed) held() ([]subject, error) {
 
 // heldBy returns the subject of a finding about a hold.
 func heldBy(f *overlaydv1.Finding) []subject {
-	switch cause.ID(f.Cause) {
-	case cause.ClusterProtectionHeld:
+	switch f.Cause {
+	case "cluster.protection_held":
 		return []subject{internal}
-	case cause.ClusterProtectionHeldSubnet:
+	case "cluster.protection_held.subnet":
 		return []subject{encryption}
-	case cause.ClusterProtectionHeldNode:
+	case "cluster.protection_held.node":
 		return []subject{removal}
-	case cause.ClusterPolicyHeldRolledBack, cause.ClusterPolicyHeldRevived:
+	case "cluster.policy_held.rolled_back", "cluster.policy_held.revived":
 		if f.Arguments["policy"] == "cache" || f.Arguments["container"] == "cache" {
 			return []subject{cachePolicy}
 		}
