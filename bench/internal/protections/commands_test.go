@@ -115,25 +115,52 @@ func (o output) namesUnconfirmed(h host) bool {
 
 // checkGaps compares `policy list` with what `policy apply` has said of the policy of db.
 func (b *bed) checkGaps(level int, applied outcome) error {
-	res, err := b.nodes[manager].client.ListPolicies(context.Background(), &overlaydv1.ListPoliciesRequest{Gaps: true})
+	if applied.namesUnconfirmed(worker) {
+		return b.checkListsWorker()
+	}
+	if level != 1 || !b.model.calm() {
+		return nil
+	}
+	// Each command waits only some seconds for the worker, and a busy machine can take longer. Its gaps are then named as unknown.
+	var gaps []*overlaydv1.PolicyGap
+	err := await("policy list to hear from the worker", func() (err error) {
+		gaps, err = b.listGaps()
+		isUnknown := func(g *overlaydv1.PolicyGap) bool { return g.Kind == "unknown" && namesWorker(g) }
+		return errors.Join(err, unless(!slices.ContainsFunc(gaps, isUnknown), fmt.Sprint(gaps)))
+	})
 	if err != nil {
 		return err
-	}
-	if applied.namesUnconfirmed(worker) {
-		namesWorker := func(g *overlaydv1.PolicyGap) bool { return slices.Contains(g.Nodes, worker.String()) }
-		stillBehind := !b.model.hosts[worker].running && !b.model.hosts[worker].lostTable
-		if stillBehind && !slices.ContainsFunc(res.Gaps, namesWorker) {
-			return &fault{"policy list does not name a host that lacks a policy", fmt.Sprint(res.Gaps)}
-		}
-		return nil
 	}
 	namesPort := func(g *overlaydv1.PolicyGap) bool {
 		return slices.Contains(g.Containers, "db") && strings.Contains(g.Problem, "publish")
 	}
-	named := strings.Contains(applied.stderr, "publish") && slices.ContainsFunc(res.Gaps, namesPort)
-	b.model.unnamedGap = level == 1 && !named && b.model.calm()
+	workerWasSilent := strings.Contains(applied.stderr, "node "+worker.String()+" does not answer")
+	warned := workerWasSilent || strings.Contains(applied.stderr, "publish")
+	if !warned || !slices.ContainsFunc(gaps, namesPort) {
+		b.model.unnamedGap = fmt.Sprintf("policy apply says %q, and policy list has the gaps %v", applied.stderr, gaps)
+	}
 	return nil
 }
+
+// checkListsWorker fails if `policy list` does not name a worker that cannot have the last policy.
+func (b *bed) checkListsWorker() error {
+	gaps, err := b.listGaps()
+	if err != nil {
+		return err
+	}
+	stillBehind := !b.model.hosts[worker].running && !b.model.hosts[worker].lostTable
+	if stillBehind && !slices.ContainsFunc(gaps, namesWorker) {
+		return &fault{"policy list does not name a host that lacks a policy", fmt.Sprint(gaps)}
+	}
+	return nil
+}
+
+func (b *bed) listGaps() ([]*overlaydv1.PolicyGap, error) {
+	res, err := b.nodes[manager].client.ListPolicies(context.Background(), &overlaydv1.ListPoliciesRequest{Gaps: true})
+	return res.GetGaps(), err
+}
+
+func namesWorker(g *overlaydv1.PolicyGap) bool { return slices.Contains(g.Nodes, worker.String()) }
 
 // changeEndpoint adds or removes the container late. Whatever comes of it, the endpoint must work if it is listed.
 func (b *bed) changeEndpoint(s step) error {

@@ -16,8 +16,8 @@ type model struct {
 	// ceiling is the highest level that a healthy cluster may enforce, and highest is the highest that it ever had.
 	ceiling, highest levels
 	rolledBack       bool // the manager's log has gone back
-	// unnamedGap means that the policy of db allows `hosts`, and that overlayctl has named no gap for that.
-	unnamedGap bool
+	// unnamedGap has what overlayctl has said instead, if the policy of db allows `hosts` and it has named no gap for that.
+	unnamedGap string
 	snapshots  []snapshot
 	backups    []backup
 }
@@ -118,7 +118,7 @@ func (m *model) lower(s subject, level int) {
 		}
 	}
 	if s == dbPolicy {
-		m.unnamedGap = false
+		m.unnamedGap = ""
 	}
 }
 
@@ -365,7 +365,7 @@ func (m *model) mayPass(f flow) bool {
 		return false
 	case f.to == secondLink && flushed: // docs/security.md, "Limits of isolation"
 		return true
-	case f.masqueraded && m.unnamedGap && m.hosts[worker].floor[dbPolicy] > 0:
+	case f.masqueraded && m.unnamedGap != "" && m.hosts[worker].floor[dbPolicy] > 0:
 		return false
 	}
 	return !closes(f, func(c condition) int { return m.hosts[c.host].floor[c.subject] })

@@ -137,7 +137,7 @@ func TestOnlyANamedGapPasses(t *testing.T) {
 	if !m.mayPass(f) {
 		t.Error("a named gap is denied")
 	}
-	m.unnamedGap = true
+	m.unnamedGap = "nothing"
 	if m.mayPass(f) {
 		t.Error("an unnamed gap may pass")
 	}

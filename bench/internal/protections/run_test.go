@@ -35,6 +35,9 @@ func run(r releases, h history) (res result) {
 		b.note("=== %s", b.during)
 		err := inOrder(func() error { return b.do(s) }, b.settle)
 		leak := b.traffic.leak()
+		if leak != nil && b.model.unnamedGap != "" {
+			leak = fmt.Errorf("%w\n%s", leak, b.model.unnamedGap)
+		}
 		if leak != nil {
 			return result{err: leak, steps: min(i+1, len(h))}
 		}
