@@ -23,32 +23,52 @@ const unknownNode = "unknown"
 // identityDir is where the control plane keeps the node's key and certificate.
 func identityDir(dataDir string) string { return filepath.Join(dataDir, "identity") }
 
-// hasLeft reports whether a host has no trace of a membership. Leaving a cluster deletes these files and the kernel's routes. A data
-// directory that is lost or not mounted does not. The record of protections is no such trace, because an earlier release leaves it behind.
-func hasLeft(dataDir string) bool {
-	for _, path := range []string{filepath.Join(dataDir, "node.json"), filepath.Join(dataDir, "copy.pb"), identityDir(dataDir)} {
+// hasLeft reports whether a host has no trace of a membership. Leaving a cluster deletes these files and the kernel's routes and rules. A
+// data directory that is lost or not mounted does not. The record of protections alone is no such trace, because an earlier release
+// leaves it behind. A kernel that cannot be read may have a trace.
+func hasLeft(cfg *config.Config) bool {
+	for _, path := range []string{filepath.Join(cfg.DataDir, "node.json"), filepath.Join(cfg.DataDir, "copy.pb"), identityDir(cfg.DataDir)} {
 		if _, err := os.Lstat(path); !os.IsNotExist(err) {
 			return false
 		}
 	}
-	// Without the right to read the routes, this process could not have written any.
-	encrypted, _ := ruleset.EncryptedSubnets()
-	return len(encrypted) == 0
+	encrypted, err := ruleset.EncryptedSubnets()
+	if err != nil || len(encrypted) > 0 {
+		return false
+	}
+	keeper, err := readRecord(cfg, nil)
+	if err != nil {
+		return false
+	}
+	restrictsPorts := len(keeper.Record().Mesh.Services) > 0
+	if !restrictsPorts {
+		return true
+	}
+	written, err := ruleset.HasServices()
+	return err == nil && !written
+}
+
+// readRecord returns a Keeper that writes nothing. log may be nil.
+func readRecord(cfg *config.Config, log *slog.Logger) (*protection.Keeper, error) {
+	host, err := endpoint.ThisHost()
+	if err != nil {
+		return nil, err
+	}
+	return protection.Open(protection.Config{
+		DataDir: cfg.DataDir, Runtime: runtimePrefix(cfg), Boot: host.Boot, ReadOnly: true, Log: log,
+	}), nil
 }
 
 // savedProtections returns what the files of a host say about its protections, for a process that has no membership. The Keeper writes
 // nothing. It is an error if the replica is damaged and no record stands in for it.
 func savedProtections(cfg *config.Config, log *slog.Logger) (*protection.Keeper, error) {
-	if cfg.DataDir == "" || hasLeft(cfg.DataDir) {
+	if cfg.DataDir == "" || hasLeft(cfg) {
 		return protection.Open(protection.Config{}), nil
 	}
-	host, err := endpoint.ThisHost()
+	keeper, err := readRecord(cfg, log)
 	if err != nil {
 		return nil, err
 	}
-	keeper := protection.Open(protection.Config{
-		DataDir: cfg.DataDir, Runtime: runtimePrefix(cfg), Boot: host.Boot, ReadOnly: true, Log: log,
-	})
 	self := cmp.Or(keeper.Record().Node, unknownNode)
 	if own, err := identity.Load(identityDir(cfg.DataDir)); err == nil {
 		self = own.NodeID()

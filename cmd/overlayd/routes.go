@@ -65,22 +65,22 @@ type clusterRules struct {
 	mu     sync.Mutex // serializes reconcile
 	// former has the protections of a membership that is lost, or is nil.
 	former *protection.Record
-	// inherited has the encrypted subnets that only the kernel knows, because an earlier release has run since the record was written.
+	// inherit keeps the encrypted subnets that only the kernel knows, because an earlier release has run since the record was written.
 	// They stay until the managers confirm the state.
-	inherited []netip.Prefix
+	inherit bool
+	wrote   bool // the ruleset has got the protections
 }
 
 // newClusterRules installs the rules. This must precede the readiness notification, after which Docker starts containers.
 func newClusterRules(rules *ruleset.Applier, cfg *config.Config, m *member, log *slog.Logger) *clusterRules {
-	r := &clusterRules{rules: rules, cfg: cfg, member: m, health: health.New(log)}
+	r := &clusterRules{rules: rules, cfg: cfg, member: m, health: health.New(log), inherit: true}
 	r.findFormer(log)
-	r.findInherited()
 	r.write(false) // the tunnel is about to open
 	return r
 }
 
 func (r *clusterRules) findFormer(log *slog.Logger) {
-	if r.member.id() != "" || r.cfg.DataDir == "" || hasLeft(r.cfg.DataDir) {
+	if r.member.id() != "" || r.cfg.DataDir == "" || hasLeft(r.cfg) {
 		return
 	}
 	saved := new(protection.Record)
@@ -96,11 +96,11 @@ func (r *clusterRules) findFormer(log *slog.Logger) {
 	}
 }
 
-func (r *clusterRules) findInherited() {
-	record, _ := r.record()
-	inKernel, _ := ruleset.EncryptedSubnets() // write reports a kernel that refuses
-	recorded := record.EncryptedSubnets()
-	r.inherited = slices.DeleteFunc(inKernel, func(p netip.Prefix) bool { return slices.Contains(recorded, p) })
+// mayInherit reports whether a subnet may be closed that the record lacks. Before the first write, that is unknown.
+func (r *clusterRules) mayInherit() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.inherit && (!r.wrote || r.rules.Inherits())
 }
 
 // endInherited waits until the record has the managers' state, and then leaves the routes to it.
@@ -111,7 +111,7 @@ func (r *clusterRules) endInherited(ctx context.Context) {
 		return
 	}
 	r.mu.Lock()
-	r.inherited = nil
+	r.inherit = false
 	r.mu.Unlock()
 	m.agent.Protections.Changed.Notify()
 }
@@ -123,7 +123,7 @@ func (r *clusterRules) Run(ctx context.Context) error {
 		changed = r.member.agent.Protections.Changed
 	}
 	var confirming sync.WaitGroup
-	if r.member != nil && len(r.inherited) > 0 {
+	if r.member != nil && r.mayInherit() {
 		confirming.Go(func() { r.endInherited(ctx) })
 	}
 	loop.Run(ctx, changed, r.reconcile)
@@ -171,11 +171,12 @@ func (r *clusterRules) write(unfiltered bool) time.Duration {
 		return loop.Idle // the kernel keeps its rules
 	}
 	if record.Index == 0 { // the host is in no cluster
-		r.inherited = nil
+		r.inherit = false
 	}
-	c := clusterOf(r.cfg, record, r.inherited)
+	c := clusterOf(r.cfg, record, r.inherit)
 	c.Unfiltered = unfiltered
 	rules, routes := r.rules.SetCluster(c)
+	r.wrote = true
 	if routes != nil {
 		routes = fmt.Errorf("cannot update the routes of encrypted subnets: %w", routes)
 	}
@@ -189,7 +190,8 @@ func (r *clusterRules) write(unfiltered bool) time.Duration {
 		ports = closePorts(r.rules, record.Mesh)
 	}
 	r.health.Set(meshPortsCheck, "", ports)
-	if len(c.Encrypted) == 0 && rules == nil && routes == nil {
+	closesSubnets := len(c.Encrypted) > 0 || r.rules.Inherits()
+	if !closesSubnets && rules == nil && routes == nil {
 		return loop.Idle
 	}
 	return loop.UntilWhole(time.Now(), resolversEvery)
@@ -203,11 +205,9 @@ func (r *clusterRules) findings() []*overlaydv1.Finding {
 	return api.FindingsOf(r.health.Problems())
 }
 
-// clusterOf returns what the host protects. inherited has further encrypted subnets.
-func clusterOf(cfg *config.Config, record *protection.Record, inherited []netip.Prefix) ruleset.Cluster {
-	encrypted := slices.Concat(record.EncryptedSubnets(), inherited)
-	slices.SortFunc(encrypted, netip.Prefix.Compare)
-	c := ruleset.Cluster{VXLANPort: uint16(cfg.Underlay.Port), Encrypted: slices.Compact(encrypted)}
+// clusterOf returns what the host protects. See ruleset.Cluster for inherit.
+func clusterOf(cfg *config.Config, record *protection.Record, inherit bool) ruleset.Cluster {
+	c := ruleset.Cluster{VXLANPort: uint16(cfg.Underlay.Port), Encrypted: record.EncryptedSubnets(), Inherit: inherit}
 	for _, n := range cfg.VTEP(nil).Networks {
 		c.Nodes = append(c.Nodes, n.Peers...)
 	}
@@ -216,7 +216,7 @@ func clusterOf(cfg *config.Config, record *protection.Record, inherited []netip.
 		c.Nodes = append(c.Nodes, n.Addresses...)
 		c.VXLANPort = cmp.Or(n.VXLANPort, c.VXLANPort) // all nodes have the same
 	}
-	if len(c.Encrypted) > 0 {
+	if len(c.Encrypted) > 0 || inherit {
 		c.Except = names.HostResolvers()
 	}
 	slices.SortFunc(c.Nodes, netip.Addr.Compare)
@@ -231,8 +231,7 @@ func installRoutes(cfg *config.Config, log *slog.Logger) error {
 		return err
 	}
 	record := keeper.Record()
-	inKernel, _ := ruleset.EncryptedSubnets() // only a daemon can learn that one is free again
-	cluster := clusterOf(cfg, record, inKernel)
+	cluster := clusterOf(cfg, record, true) // only a daemon can learn that an encrypted subnet is free again
 	protectionsAreLost := record.Node != "" && record.Index == 0 && keeper.DescribesKernel()
 	if len(cluster.Nodes) == 0 || protectionsAreLost {
 		return nil

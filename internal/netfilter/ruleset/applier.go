@@ -50,6 +50,8 @@ type Applier struct {
 	known  map[part]bool
 	pruned bool
 
+	inherited inheritance
+
 	table       Table
 	wrote       bool           // the last transaction has succeeded
 	ruleErrors  map[part]error // of the last attempt
@@ -128,6 +130,13 @@ func (a *Applier) SetCluster(c Cluster) (rules, routes error) {
 	defer a.mu.Unlock()
 	update(a, clusterPart, &a.spec.Cluster, c)
 	return a.ruleErrors[clusterPart], a.routeErrors[clusterPart]
+}
+
+// Inherits reports whether Cluster.Inherit keeps a subnet closed, or may do so once the routes can be read.
+func (a *Applier) Inherits() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.inherited.applies(&a.spec.Cluster)
 }
 
 // SetUnderlay sets the interfaces by which traffic for other nodes may leave. Other packets are dropped and counted, so a sender gets
@@ -221,7 +230,7 @@ func (a *Applier) pass(routes bool) (active bool) {
 		a.writeRoutes(s)
 		a.spec.Uplinks = s.Uplinks
 	}
-	active = a.writeRules(s) || len(s.Cluster.Encrypted) > 0
+	active = a.writeRules(s) || len(s.Cluster.Encrypted) > 0 || a.inherited.applies(&s.Cluster)
 	a.health.Set(cannotRouteReplies, "", a.err(uplinksPart)) // no caller sets that part
 	return active
 }
@@ -240,6 +249,7 @@ func (a *Applier) writeRoutes(s *Spec) {
 		return
 	}
 	s.Uplinks, s.steeringPriority = foreign.uplinks, foreign.steeringPriority
+	s.Cluster.Encrypted = a.inherited.extend(&s.Cluster, &have)
 	want := s.routes()
 	if !HasIPv6() {
 		want = want.withoutIPv6()

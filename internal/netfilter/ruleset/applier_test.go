@@ -211,6 +211,12 @@ func TestEncryptedSubnets(t *testing.T) {
 	c.Except = addrs("10.46.0.53")
 	linktest.Must(t, errors.Join(a.SetCluster(c)))
 	check("with a resolver", false, true, true)
+	heir := newApplier(t)
+	linktest.Must(t, errors.Join(heir.SetCluster(Cluster{Inherit: true, Except: c.Except})))
+	check("under a daemon that has no record of the subnet", false, true, true)
+	if !heir.Inherits() {
+		t.Error("the daemon does not know that it has inherited a subnet")
+	}
 	linktest.Must(t, RemoveRoutes())
 	check("before a downgrade", false, true, true)
 	if got := state(t); strings.Contains(got, "110999") {

@@ -94,6 +94,8 @@ type Cluster struct {
 	// Encrypted subnets get no packets by a default route. Addresses in Except do, because the host needs them.
 	Encrypted []netip.Prefix
 	Except    []netip.Addr
+	// Inherit adds the encrypted subnets that an earlier process has left in the kernel.
+	Inherit bool
 	// Unfiltered means that there are gateway interfaces without the rules of their networks. The host then forwards nothing by them.
 	Unfiltered bool
 }
