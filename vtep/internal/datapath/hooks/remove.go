@@ -45,7 +45,8 @@ func RemoveLeftovers() error {
 	}
 }
 
-// RemoveTransient removes the programs that killed transient VTEPs have left on the calling thread's host.
+// RemoveTransient removes the programs that killed transient VTEPs have left on the calling thread's host. A program whose
+// heartbeat outlasts the wait belongs to a VTEP that runs, and stays.
 func RemoveTransient() error {
 	for end := time.Now().Add(lapseWait); ; time.Sleep(lapsePoll) {
 		alive, err := removeLeftovers(tables.TransientArriveName, func(bpf.Attached) bool { return false })
