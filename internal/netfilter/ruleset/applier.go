@@ -51,6 +51,9 @@ type Applier struct {
 	pruned bool
 
 	inherited inheritance
+	// sweepIsDue means that the sweeper must check the flows even if the rules do not change. The previous process may have ended before
+	// its own sweep.
+	sweepIsDue bool
 
 	table       Table
 	wrote       bool           // the last transaction has succeeded
@@ -83,6 +86,7 @@ func (a *Applier) SetBridged(networks []Network, noTransit Families) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	routes := !a.known[bridgedPart] || (len(networks) == 0) != (len(a.bridged) == 0) // only Uplinks depend on them
+	a.sweepIsDue = a.sweepIsDue || !a.known[bridgedPart]
 	a.bridged, a.spec.NoTransit = networks, noTransit
 	return a.set(bridgedPart, routes)
 }
@@ -279,8 +283,10 @@ func (a *Applier) writeRules(s *Spec) (active bool) {
 		a.log.Warn("restored the NAT rules for containers, which something else had changed")
 		a.repairs++
 	}
-	if (changed || gap || !wrote) && a.ruleErrors[bridgedPart] == nil {
+	flowsMayBeStale := changed || gap || !wrote || a.sweepIsDue
+	if flowsMayBeStale && a.ruleErrors[bridgedPart] == nil {
 		a.flows.update(s.Networks, gap)
+		a.sweepIsDue = false
 	}
 	if a.ruleErrors[servicesPart] == nil {
 		a.flows.updateServices(s.Services, gap)

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -246,6 +247,24 @@ func TestServiceFlowsMove(t *testing.T) {
 	track(t, unix.IPPROTO_UDP, "192.0.2.9:2", "192.0.2.1:53", "10.254.255.254:2", "10.254.240.3:53")
 	set("10.254.240.2")
 	if left, err := ctflow.Sample(10); err != nil || len(left) != 1 || left[0] != stays {
+		t.Errorf("conntrack has %v, %v", left, err)
+	}
+}
+
+// A process may be killed between a change of the rules and its sweep. The next one finds the rules as it wants them.
+func TestRestartSweeps(t *testing.T) {
+	if !linktest.Alone(t) {
+		return
+	}
+	start := func() {
+		a := newApplier(t)
+		linktest.Must(t, errors.Join(a.SetCluster(examples()["cluster"].Cluster)), a.SetBridged([]Network{bridgedExample()}, Families{}))
+		a.flows.workers.Wait()
+	}
+	start()
+	unpublished := track(t, unix.IPPROTO_UDP, "192.0.2.9:1", "127.0.0.1:7000", "192.0.2.9:1", "10.42.0.2:7000")
+	start()
+	if left, err := ctflow.Sample(10); err != nil || slices.Contains(left, unpublished) {
 		t.Errorf("conntrack has %v, %v", left, err)
 	}
 }
