@@ -36,11 +36,11 @@ func newest(file, copied []*Record, boot string) (records []*Record, unproven ma
 // Deleted is the revision of a record that no longer exists. Any stored version is older.
 const Deleted = 1 << 52
 
-// NextRevision returns the revision with which the next Save stores a changed record.
-func (t *Table) NextRevision(id string) uint64 {
+// Revision returns the revision with which a record was last loaded or saved. Each Save of a change adds 1.
+func (t *Table) Revision(id string) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.file.revisions[id] + 1
+	return t.file.revisions[id]
 }
 
 // Advance edits a record that was loaded with a lower revision, and reports whether it has. A record of release 0.4.0 or older has no

@@ -9,7 +9,8 @@ import (
 )
 
 // Only the endpoint table has the published ports and the labels of a container, so an older table would bring back earlier ones.
-// The Record keeps them from the moment that a port is closed or a label changes. A container that just starts costs no write.
+// The Record keeps them from the moment that a port is closed, a label changes or the daemon starts. A container that just starts
+// costs no write.
 // Docker's containers are left out, because the engine describes them again.
 
 // Endpoint is an endpoint of this host after the last change that may have withdrawn a permission.
@@ -34,13 +35,20 @@ func withdraws(old, r *endpoint.Record) bool {
 	return slices.ContainsFunc(ports, closed) || !maps.Equal(old.Identity.Labels, r.Identity.Labels)
 }
 
-// CheckEndpoints corrects the records of a table that was just loaded, where they are older than the Record. It returns their titles.
+// CheckEndpoints compares a table that was just loaded with the Record, and brings the older side up to date. It returns the titles of
+// the table's records that it has corrected. Call Admit before it.
 func (k *Keeper) CheckEndpoints(t *endpoint.Table) (corrected []string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	newer := map[string]Endpoint{}
 	for _, r := range t.All() {
 		e, recorded := k.record.Endpoints[r.ID]
-		if !recorded {
+		revision := t.Revision(r.ID)
+		// The Record may have missed a withdrawal, because it went back or an earlier release ran. Revision 1 has no older version.
+		mayHaveMissed := revision > max(e.Revision, 1) && !r.Handover
+		countsAgain := recorded && revision == 0 // release 0.4.0 or older has written the table
+		if mayHaveMissed || countsAgain {
+			newer[r.ID] = k.endpointOf(r, revision)
 			continue
 		}
 		wasOlder := t.Advance(r.ID, e.Revision, func(r *endpoint.Record) {
@@ -51,6 +59,10 @@ func (k *Keeper) CheckEndpoints(t *endpoint.Table) (corrected []string) {
 		}
 	}
 	k.endpoints = t.All()
+	if len(newer) > 0 && k.record.Node != "" {
+		k.recordEndpoints(newer)
+		k.save()
+	}
 	return corrected
 }
 
@@ -70,22 +82,29 @@ func (k *Keeper) NoteEndpoints(t *endpoint.Table) {
 	withdrawn := map[string]Endpoint{}
 	for _, old := range before {
 		r := byID[old.ID]
-		if r == old || !withdraws(old, r) {
-			continue
+		_, recorded := k.record.Endpoints[old.ID]
+		switch {
+		case r == nil && (recorded || withdraws(old, nil)):
+			withdrawn[old.ID] = Endpoint{Revision: endpoint.Deleted, Order: k.record.Revision, Labels: old.Identity.Labels}
+		case r != nil && r != old && withdraws(old, r):
+			withdrawn[old.ID] = k.endpointOf(r, t.Revision(r.ID)+1) // the next Save of the table counts the change
 		}
-		e := Endpoint{Revision: endpoint.Deleted, Order: k.record.Revision, Labels: old.Identity.Labels}
-		if r != nil {
-			e.Revision = t.NextRevision(r.ID)
-			e.Labels, e.Published, e.Standby = r.Identity.Labels, r.Published, r.Standby
-		}
-		withdrawn[old.ID] = e
 	}
-	if len(withdrawn) == 0 {
-		return
+	if len(withdrawn) > 0 {
+		k.recordEndpoints(withdrawn)
 	}
+}
+
+// endpointOf returns the Endpoint for a revision of a table's record. k.mu is held.
+func (k *Keeper) endpointOf(r *endpoint.Record, revision uint64) Endpoint {
+	return Endpoint{Revision: revision, Order: k.record.Revision, Labels: r.Identity.Labels, Published: r.Published, Standby: r.Standby}
+}
+
+// recordEndpoints adds endpoints to the Record, or replaces them. k.mu is held.
+func (k *Keeper) recordEndpoints(changed map[string]Endpoint) {
 	all := map[string]Endpoint{}
 	maps.Copy(all, k.record.Endpoints)
-	maps.Copy(all, withdrawn)
+	maps.Copy(all, changed)
 	forgetOldest(all, func(e Endpoint) (uint64, bool) { return e.Order, e.Revision == endpoint.Deleted })
 	k.change(func(r *Record) { r.Endpoints = all })
 }

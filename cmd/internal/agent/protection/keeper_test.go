@@ -190,8 +190,8 @@ func TestOlderEndpointTable(t *testing.T) {
 		table := endpoint.NewTable(file, t.TempDir()+"/copy", &endpoint.Host{}, health.New(log))
 		table.Load(false, 0, log)
 		k := Open(cfg)
-		k.CheckEndpoints(table)
 		k.Admit(self, allOpen().update())
+		k.CheckEndpoints(table)
 		return k, table
 	}
 	k, table := boot()
@@ -232,5 +232,22 @@ func TestOlderEndpointTable(t *testing.T) {
 	_, table = boot()
 	if ports := table.Get("closed").Published; len(ports) != 2 {
 		t.Errorf("a later command is undone: %v", ports)
+	}
+
+	// The record is lost first, and the table goes back after the next start.
+	must(t, os.Remove(filepath.Join(cfg.DataDir, fileName)))
+	must(t, os.Remove(cfg.Runtime+fileName))
+	boot()
+	must(t, os.WriteFile(file, older, 0o600))
+	k, table = boot()
+	if labels := table.Get("relabelled").Identity.Labels; len(labels) > 0 {
+		t.Errorf("a record that was written again lets the labels %v come back", labels)
+	}
+	table.Update("relabelled", endpoint.NoEvent, func(r *endpoint.Record) { r.Published = nil })
+	save()
+	table.Put("relabelled", nil)
+	save()
+	if e := k.Record().Endpoints["relabelled"]; e.Revision != endpoint.Deleted {
+		t.Errorf("the record would keep a removed endpoint for ever: %+v", e)
 	}
 }
