@@ -205,6 +205,12 @@ func (s *served) do(q *request, a *response) (err error) {
 		a.VNIs, err = s.v.RemoveOrphans(q.VNIs)
 	case "paths":
 		a.Paths, a.Probes = s.v.Paths(), s.v.ProbeCounters()
+	case "count batching":
+		for id := range s.v.tables.VTEPs() {
+			if s.v.tables.VTEP(fdb.VTEPID(id)).Batches {
+				a.Number++
+			}
+		}
 	case "set node":
 		err = s.v.SetNode(*q.Node)
 	case "remove node":
@@ -365,6 +371,16 @@ type host struct {
 	kill   func() // as kill -9 does
 	killed *atomic.Bool
 	signal func(os.Signal) error
+	pid    int
+}
+
+// whileStopped calls f while no thread of the child runs.
+func (h *host) whileStopped(f func()) {
+	linktest.Must(h.t, h.signal(unix.SIGSTOP))
+	defer h.signal(unix.SIGCONT)
+	for unix.Waitid(unix.P_PID, h.pid, new(unix.Siginfo), unix.WSTOPPED, nil) == unix.EINTR {
+	}
+	f()
 }
 
 // startHost starts a child in the current namespace, under the command wrapper if there is one.
@@ -395,7 +411,7 @@ func startHost(t *testing.T, wrapper ...string) *host {
 		for unix.Waitid(unix.P_PID, cmd.Process.Pid, new(unix.Siginfo), unix.WEXITED|unix.WNOWAIT, nil) == unix.EINTR {
 		}
 	}
-	return &host{t: t, in: json.NewEncoder(in), out: json.NewDecoder(out), kill: kill, killed: killed, signal: cmd.Process.Signal}
+	return &host{t: t, in: json.NewEncoder(in), out: json.NewDecoder(out), kill: kill, killed: killed, signal: cmd.Process.Signal, pid: cmd.Process.Pid}
 }
 
 // ask sends a request to the child and returns the response.

@@ -36,6 +36,8 @@ func (v *VTEP) openPeers() (err error) {
 	}
 	if v.features.on(FeaturePathProbes) {
 		cfg.Probes = &pathmtu.Config{Rekeyed: v.keys.Unknown, Replayed: v.keys.Replayed, SourcePorts: 1}
+		// A fast path would leave padded frames to the workers. It also sends each flow from one port, which batches do not.
+		cfg.Probes.Batches = func() bool { return !v.features.on(FeatureFastPath) }
 		if v.features.on(FeatureSourcePorts) {
 			cfg.Probes.SourcePorts = 2 * sourcePorts // encrypted datagrams have their own
 		}

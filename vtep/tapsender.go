@@ -20,8 +20,7 @@ type tapSender struct {
 	w         *worker
 	n         *network
 	egress    *forward.Egress
-	collects  bool          // small frames wait for those of the other queues in the same round
-	collected []frame.Frame // copies in w.collected
+	collected []frame.Frame // copies in w.collected, which wait for the frames of the other queues in the same round
 	epoch     tables.Epoch  // at the start of the current send
 }
 
@@ -29,18 +28,18 @@ func (w *worker) newTAPSender(n *network) *tapSender {
 	if n.fwd.Sealed && w.sealer == nil {
 		w.sealer = forward.NewSealer(w.index)
 	}
-	collects := n.fwd.Sealed && w.env.features.on(FeatureUDPGSO)
 	egress := forward.NewEgress(w.env.tables, n.fwd, w.env.counters.samples, forward.Options{
-		Port: w.env.vxlanPort, Buckets: w.env.features.buckets(), MaxSegments: underlay.MaxSegments, BatchTCP: collects,
-		Arena: w.arena, Backlog: w.backlog, Sealer: w.sealer, Scratch: w.scratch,
+		Port: w.env.vxlanPort, Buckets: w.env.features.buckets(), MaxSegments: underlay.MaxSegments,
+		BatchTCP: w.env.features.on(FeatureUDPGSO),
+		Arena:    w.arena, Backlog: w.backlog, Sealer: w.sealer, Scratch: w.scratch,
 	})
-	return &tapSender{w: w, n: n, egress: egress, collects: collects}
+	return &tapSender{w: w, n: n, egress: egress}
 }
 
 // submit sends the frames, or copies them for worker.sendCollected.
 func (o *tapSender) submit(frames []frame.Frame) {
 	w := o.w
-	if !o.collects || !worthCollecting(frames) {
+	if !o.egress.Batches() || !worthCollecting(frames) {
 		w.sendCollected() // these may be earlier frames of the same flows
 		o.process(frames)
 		return

@@ -20,8 +20,8 @@
 // Isolation. On an isolated network every station is registered, and both the sending and the receiving host drop
 // spoofed frames (isolate.go). A Limiter caps a network's flood rate.
 //
-// Batching. On an encrypted network, the small frames of several TCP connections can share a send. They get one source port
-// (sourceport.go) and one length (padding.go).
+// Batching. The small frames of several TCP connections can share a send, if the network is encrypted or the VTEP has agreed. They
+// get one source port (sourceport.go) and one length (padding.go).
 //
 // Pairs. Leave and Arrive return one verdict for all plain packets between two stations. They state in Go what the BPF
 // programs of the fast path check. Tables also counts that traffic (pair.go).

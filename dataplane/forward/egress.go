@@ -35,7 +35,8 @@ type Options struct {
 	Scratch     *Scratch   // per goroutine; if nil, the Egress allocates its own
 	Backlog     *Backlog   // per goroutine; if nil, frames never wait for table updates
 	Sealer      *Sealer    // per goroutine; needed only by the Egress of an encrypted network
-	// BatchTCP lets the small frames of several TCP connections share a send. It applies to encrypted networks only.
+	// BatchTCP lets the small frames of several TCP connections share a send. It applies to encrypted networks, and to VTEPs with
+	// VTEPAddress.Batches.
 	BatchTCP bool
 }
 
@@ -117,7 +118,7 @@ type Egress struct {
 	seal    int          // encryption overhead per datagram in bytes; 0 if unencrypted
 	clear   clearText    // sends awaiting encryption
 	keyless keyless      // members that have no key
-	ports   *portChooser // nil without Options.BatchTCP
+	ports   *portChooser // nil if no frames of this batch may share a send
 	alone   bool         // the batch has only one frame
 }
 
@@ -135,13 +136,15 @@ func NewEgress(t *Tables, n *Network, s *Samples, opt Options) *Egress {
 	if n.Sealed {
 		e.seal = mtu.SealLen
 	}
-	if n.Sealed && opt.BatchTCP {
-		if opt.Scratch.ports == nil {
-			opt.Scratch.ports = new(portChooser)
-		}
-		e.ports = opt.Scratch.ports
+	if opt.BatchTCP && opt.Scratch.ports == nil {
+		opt.Scratch.ports = new(portChooser)
 	}
 	return e
+}
+
+// Batches reports whether Options.BatchTCP applies to any VTEP now. It then pays to pass the frames of several queues at once.
+func (e *Egress) Batches() bool {
+	return e.opt.BatchTCP && (e.net.Sealed || e.tables.view.Load().batches)
 }
 
 // Process makes the forwarding decision for each frame in the batch. now is in nanoseconds on the caller's clock.
@@ -173,8 +176,9 @@ func (e *Egress) begin(now int64) {
 	e.view, e.now = e.tables.view.Load(), now
 	e.created, e.answers = 0, 0
 	e.in.frames, e.in.bytes = 0, 0
-	e.clear.left, e.alone = 0, false
-	if e.ports != nil {
+	e.clear.left, e.alone, e.ports = 0, false, nil
+	if e.Batches() {
+		e.ports = m.ports
 		e.ports.shared = e.ports.shared[:0]
 	}
 }
@@ -301,10 +305,12 @@ func (e *Egress) unicast(f *frame.Frame, size int, s *Send) {
 			return
 		}
 	}
-	room := e.net.room(&e.view.vteps[s.VTEP])
+	to := &e.view.vteps[s.VTEP]
+	room := e.net.room(to)
 	e.clamp(b, room)
-	s.small = e.ports != nil && size == 0 && len(b) <= room && paddable(b, &e.p)
-	e.choosePort(b, s)
+	batches := e.ports != nil && e.net.batchesWith(to)
+	s.small = batches && size == 0 && len(b) <= room && paddable(b, &e.p)
+	e.choosePort(b, s, batches)
 	e.created += e.send(f, size, *s) - s.Frames
 }
 
@@ -394,7 +400,7 @@ func (e *Egress) flood(f *frame.Frame, size int, s Send) {
 	if e.p.TCPFlags&header.TCPSyn != 0 {
 		e.clamp(f.Bytes(), e.narrowest(flood))
 	}
-	e.choosePort(f.Bytes(), &s)
+	e.choosePort(f.Bytes(), &s, e.net.Sealed) // some members of an unencrypted network may take no batches
 	copies := 0
 	for _, s.VTEP = range flood {
 		if e.reaches(s.VTEP) {

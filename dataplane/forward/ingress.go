@@ -270,7 +270,8 @@ func (in *Ingress) datagram(b []byte, size int) {
 	}
 	f := b[header.VXLANLen:]
 	fault := in.p.Parse(f)
-	if fault == frame.Sound && o.net.Sealed && isPadded(f, &in.p) {
+	batches := in.known && o.net.batchesWith(&in.view.vteps[in.vtep])
+	if fault == frame.Sound && batches && isPadded(f, &in.p) {
 		b, f = b[:header.VXLANLen+in.p.End], f[:in.p.End] // counters and captures show what the station sent
 	}
 	frames, bytes, stride := 1, len(f), size
@@ -298,7 +299,7 @@ func (in *Ingress) datagram(b []byte, size int) {
 	if in.p.TCPFlags&header.TCPSyn != 0 {
 		in.clamp(o.net, f, sum)
 	}
-	if o.net.Sealed {
+	if batches {
 		in.noteAck(o.net, f)
 	}
 	in.deliver(o, b, size, sum)

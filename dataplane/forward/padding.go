@@ -19,6 +19,12 @@ const (
 	maxPaddedSend = 8 << 10
 )
 
+// zeros is the source of all padding. Nothing writes to it.
+var zeros [maxPaddedFrame]byte
+
+// batchesWith reports whether Options.BatchTCP applies to the frames of n between this host and v.
+func (n *Network) batchesWith(v *VTEP) bool { return n.Sealed || v.Batches }
+
 // paddable reports whether b is a small TCP frame without a trailer of its own.
 func paddable(b []byte, p *frame.Parsed) bool {
 	return len(b) <= maxPaddedFrame && isTCP(p) && p.End == len(b)
@@ -48,7 +54,7 @@ func (e *Egress) mergeSmall() {
 	e.Sends = merged
 }
 
-// absorb moves frames from the later sends into s, and sets their Frames to 0. sealSend adds the padding.
+// absorb moves frames from the later sends into s, and sets their Frames to 0.
 func (e *Egress) absorb(s *Send, later []Send) {
 	e.Pieces = append(e.Pieces, e.Pieces[s.First]) // the pieces of a send are consecutive
 	s.First = len(e.Pieces) - 1
@@ -65,6 +71,19 @@ func (e *Egress) absorb(s *Send, later []Send) {
 		s.Bytes += next.Bytes
 		s.Frames++
 		next.Frames = 0
+	}
+	s.End = len(e.Pieces)
+	if s.Bytes < s.Frames*(s.Size-header.VXLANLen) {
+		e.pad(s)
+	}
+}
+
+// pad gives each datagram of s a second piece, which makes it s.Size bytes long.
+func (e *Egress) pad(s *Send) {
+	datagrams := e.Pieces[s.First:s.End]
+	s.First, s.PerDatagram = len(e.Pieces), 2
+	for _, d := range datagrams {
+		e.Pieces = append(e.Pieces, d, zeros[:s.Size-len(d)])
 	}
 	s.End = len(e.Pieces)
 }

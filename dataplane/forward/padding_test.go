@@ -3,6 +3,9 @@ package forward
 import (
 	"bytes"
 	"math/rand/v2"
+	"net/netip"
+	"reflect"
+	"slices"
 	"testing"
 
 	"github.com/overlayd/overlayd/dataplane/frame"
@@ -97,5 +100,109 @@ func TestBatchTCPAllocatesNothing(t *testing.T) {
 	})
 	if allocations != 0 {
 		t.Errorf("%v allocations a batch", allocations)
+	}
+}
+
+// newPlainBatcher is newWorld with Options.BatchTCP. MAC(2) is behind its first peer.
+func newPlainBatcher(t *testing.T, peers ...netip.Addr) *world {
+	w := newWorld(t, full, peers...)
+	w.net.FDB.SetStatic(frametest.MAC(2), 0)
+	opt := w.egress.opt
+	opt.BatchTCP = true
+	w.egress = NewEgress(w.tables, w.net, w.samples, opt)
+	return w
+}
+
+func (w *world) setBatches(t *testing.T, peer netip.Addr, agreed bool) {
+	id := w.id(t, peer)
+	a := w.tables.VTEP(id).VTEPAddress
+	a.Batches = agreed
+	w.tables.SetVTEP(id, a)
+}
+
+// converse sends the nth message of each of 12 connections from a, and lets peerB acknowledge them. It returns the datagrams,
+// and their source ports by send.
+func converse(t *testing.T, a *world, n int) (datagrams [][]byte, buckets []int) {
+	var requests []frame.Frame
+	var acks []Received
+	for c := range 12 {
+		port, length := uint16(1000+c), 40+c
+		requests = append(requests, plain(frametest.TCP4(frametest.Opts{SrcPort: port, Seq: uint32(n * length), Payload: length}).Bytes()))
+		acks = append(acks, train(peerB, encap(testVNI, frametest.TCP4(frametest.Opts{
+			SrcMAC: frametest.MAC(2), DstMAC: frametest.MAC(1), Src: frametest.IP4(2), Dst: frametest.IP4(1),
+			SrcPort: 80, DstPort: port, Ack: uint32((n + 1) * length),
+		}).Bytes())))
+	}
+	datagrams = a.send(t, requests...)
+	for _, s := range a.egress.Sends {
+		buckets = append(buckets, s.Bucket)
+	}
+	a.receive(acks...)
+	return datagrams, buckets
+}
+
+// Before and after the agreement, a peer gets the same sends as from a host that knows no batches. Another peer's agreement does
+// not count.
+func TestPlainBatchesNeedTheAgreement(t *testing.T) {
+	a, old := newPlainBatcher(t, peerB, peerC), newWorld(t, full, peerB, peerC)
+	old.net.FDB.SetStatic(frametest.MAC(2), 0)
+	a.setBatches(t, peerC, true)
+	n := 0
+	for _, agreed := range []bool{false, true, false} {
+		a.setBatches(t, peerB, agreed)
+		for round := range shareAfter + 2 {
+			got, gotBuckets := converse(t, a, n)
+			want, wantBuckets := converse(t, old, n)
+			same := reflect.DeepEqual(got, want) && reflect.DeepEqual(gotBuckets, wantBuckets)
+			if !agreed && !same {
+				t.Fatalf("message %d: ports %v, want %v; datagrams\n%x\nwant\n%x", n, gotBuckets, wantBuckets, got, want)
+			}
+			if agreed && round > shareAfter && len(gotBuckets) != 1 {
+				t.Fatalf("message %d: %d sends, want 1", n, len(gotBuckets))
+			}
+			n++
+		}
+	}
+	a.checkLaw(t)
+}
+
+// A flood also reaches members that take no batches, so it keeps the port of its flow.
+func TestPlainFloodsKeepTheirPorts(t *testing.T) {
+	a := newPlainBatcher(t, peerB, peerC)
+	a.setBatches(t, peerB, true)
+	_, own := converse(t, newPlainBatcher(t, peerB), 0)
+	for n := range shareAfter + 1 {
+		converse(t, a, n)
+	}
+	converse(t, a, shareAfter) // after a retransmission, a connection cannot leave the shared port
+	a.net.FDB.Delete(frametest.MAC(2))
+	_, flooded := converse(t, a, shareAfter+1)
+	if got, want := slices.Compact(flooded), slices.Compact(own); !slices.Equal(got, want) {
+		t.Errorf("ports %v, want %v", got, want)
+	}
+}
+
+// Only a peer that has agreed pads its frames. The trailers of other peers' frames are passed on.
+func TestPlainPaddingIsRemovedByAgreement(t *testing.T) {
+	a := newPlainBatcher(t, peerB)
+	a.setBatches(t, peerB, true)
+	frames := messages(0, 100, 7)
+	batch := train(peerA, a.send(t, copyBatch(frames)...)...)
+	for _, agreed := range []bool{false, true} {
+		b := newWorld(t, full, peerA)
+		b.setBatches(t, peerA, agreed)
+		got := keep(b.receive(batch))
+		if len(got) != len(frames) {
+			t.Fatalf("%d frames, want %d", len(got), len(frames))
+		}
+		for i, f := range frames {
+			want := f.Bytes()
+			if !agreed {
+				want = slices.Concat(want, make([]byte, len(frames[1].Bytes())-len(want)))
+			}
+			if !bytes.Equal(got[i].content, want) {
+				t.Errorf("agreed %v, frame %d:\n got %x\nwant %x", agreed, i, got[i].content, want)
+			}
+		}
 	}
 }

@@ -101,11 +101,6 @@ func (e *Egress) sealSend(out []byte, s *Send, lane *seal.Lane) ([]byte, bool) {
 			// The headers overwrite the end of the previous segment, which is already encrypted.
 			datagram = e.clear.pieces[i+1]
 			copy(datagram, e.clear.pieces[i])
-		case s.small && len(datagram) < s.Size:
-			padded := out[at+seal.HeaderLen : at+seal.HeaderLen+s.Size]
-			n := copy(padded, datagram)
-			clear(padded[n:])
-			datagram = padded
 		case s.PerDatagram > 1:
 			// The cipher needs contiguous input. Gather the pieces in out and encrypt in place.
 			datagram = out[at+seal.HeaderLen : at+seal.HeaderLen]

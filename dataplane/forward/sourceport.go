@@ -87,11 +87,12 @@ type portChooser struct {
 }
 
 // choosePort may replace s.Bucket, which comes from the flow hash of the current frame b. s.small must be set.
-func (e *Egress) choosePort(b []byte, s *Send) {
+// batches means that every receiver of b takes batches.
+func (e *Egress) choosePort(b []byte, s *Send, batches bool) {
 	if e.ports == nil {
 		return
 	}
-	if isTCP(&e.p) {
+	if batches && isTCP(&e.p) {
 		s.Bucket = e.connectionPort(b, s)
 	}
 	if s.Frames > 1 {

@@ -18,6 +18,7 @@ type view struct {
 	removals uint64                    // how many networks have been removed
 	vteps    []VTEP                    // indexed by fdb.VTEPID
 	byAddr   map[netip.Addr]fdb.VTEPID // by every source address of a VTEP; names take priority
+	batches  bool                      // some VTEP has VTEPAddress.Batches
 	keys     keys
 }
 

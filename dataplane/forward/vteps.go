@@ -27,6 +27,8 @@ type VTEPAddress struct {
 	Path mtu.PathMTU // path MTU to Addr
 	// Accept lists the VTEP's outer source addresses besides its name and Addr. It must not be modified.
 	Accept []netip.Addr
+	// Batches says that the VTEP and this host have agreed on Options.BatchTCP for unencrypted networks.
+	Batches bool
 }
 
 // Heard returns when the last datagram arrived from v, on the clock passed to Ingress.Process, or 0.
@@ -95,13 +97,17 @@ func (t *Tables) setVTEP(id fdb.VTEPID, a VTEPAddress) {
 		return
 	}
 	old := t.view.Load()
-	if was := &old.vteps[id].VTEPAddress; was.Addr == a.Addr && was.Path == a.Path && slices.Equal(was.Accept, a.Accept) {
+	if old.vteps[id].equal(&a) {
 		return
 	}
 	vteps := slices.Clone(old.vteps)
 	a.Accept = slices.Clone(a.Accept)
 	vteps[id].move(a)
 	t.publishVTEPs(vteps)
+}
+
+func (a *VTEPAddress) equal(b *VTEPAddress) bool {
+	return a.Addr == b.Addr && a.Path == b.Path && a.Batches == b.Batches && slices.Equal(a.Accept, b.Accept)
 }
 
 // move sets v's address and recomputes MaxFrame.
@@ -114,6 +120,7 @@ func (v *VTEP) move(a VTEPAddress) {
 func (t *Tables) publishVTEPs(vteps []VTEP) {
 	next := *t.view.Load()
 	next.vteps = vteps
+	next.batches = slices.ContainsFunc(vteps, func(v VTEP) bool { return v.Batches })
 	next.byAddr = make(map[netip.Addr]fdb.VTEPID, 2*len(vteps))
 	for i := range vteps {
 		next.byAddr[vteps[i].Name] = fdb.VTEPID(i)

@@ -12,12 +12,15 @@
 //	16..23  nonce: random per probe, echoed by the acknowledgement; the flow in a train request or withdrawal;
 //	        the old key's index in a rekey request
 //	24..39  sender: the address that identifies the sending node
-//	40..55  observed: in an acknowledgement, the probe's source address; 0 in a probe
+//	40..55  observed: in an acknowledgement, the probe's source address; in a probe 0, or 1 if the sender takes batches
 //	56..71  tag: HMAC-SHA-256 of all other bytes, truncated to 16 bytes (RFC 2104, section 5)
 //	72..    padding: zeros in a probe, arbitrary in a test and its answer
 //
 // A test and its answer can also be wrapped in a VXLAN frame with VNI 0, to detect an underlay that treats real VXLAN
 // differently.
+//
+// A sender that takes batches accepts small TCP frames with padding, on any source port. Older releases ignore the observed
+// field of a probe, and send 0.
 //
 // A train request asks the VTEP that sends a UDP flow to batch its datagrams with UDP GSO. A withdrawal cancels the
 // request early. Older releases ignore both as malformed probes. A rekey request tells a VTEP that the receiver does

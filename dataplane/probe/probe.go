@@ -1,6 +1,7 @@
 package probe
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -30,6 +31,10 @@ const (
 
 // magic is a VXLAN header with no flag and "ovlprb1" in its reserved fields.
 const magic = 0x006f766c70726231
+
+// takesBatches is the observed field of a probe with Message.Batches. The reserved byte cannot carry that, because older releases
+// reject a message that sets it.
+var takesBatches = [offTag - offObserved]byte{15: 1}
 
 // Type is the message type.
 type Type uint8
@@ -74,6 +79,7 @@ type Message struct {
 	Sender   netip.Addr // identifies the sending node; may be unset
 	Observed netip.Addr // in an acknowledgement, the probe's source address; may be unset
 	Shape    Shape      // Test and Answer only
+	Batches  bool       // Probe only: the sender takes batches of small unencrypted frames; it replaces Observed
 }
 
 // Errors returned by Parse.
@@ -121,6 +127,9 @@ func (k Keys) sign(b []byte, m *Message) {
 	binary.BigEndian.PutUint64(b[offNonce:], m.Nonce)
 	putAddr(b[offSender:offObserved], m.Sender)
 	putAddr(b[offObserved:offTag], m.Observed)
+	if m.Type == Probe && m.Batches {
+		copy(b[offObserved:], takesBatches[:])
+	}
 	tag := key.tag(b)
 	copy(b[offTag:], tag[:])
 }
@@ -152,14 +161,18 @@ func (k Keys) Parse(datagram []byte) (Message, error) {
 	if !key.verify(datagram) {
 		return Message{}, ErrBadTag
 	}
-	return Message{
+	m := Message{
 		Type:     t,
 		Size:     int(binary.BigEndian.Uint16(datagram[offSize:])),
 		Nonce:    binary.BigEndian.Uint64(datagram[offNonce:]),
 		Sender:   getAddr(datagram[offSender:offObserved]),
 		Observed: getAddr(datagram[offObserved:offTag]),
 		Shape:    shape,
-	}, nil
+	}
+	if t == Probe && bytes.Equal(datagram[offObserved:offTag], takesBatches[:]) {
+		m.Observed, m.Batches = netip.Addr{}, true
+	}
+	return m, nil
 }
 
 // putAddr writes an address, or leaves zeros if it is invalid. It omits the zone, which has only local meaning.

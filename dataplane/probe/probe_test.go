@@ -43,6 +43,8 @@ var samples = []struct {
 	{Message{Type: Withdrawal, Nonce: 0x76543210, Sender: netip.MustParseAddr("192.0.2.2")}, Len},
 	{Message{Type: Rekey, Nonce: 0xfedcba98, Sender: netip.MustParseAddr("192.0.2.2")}, Len},
 	{Message{Type: Ack, Size: 120, Nonce: 7, Sender: netip.MustParseAddr("2001:db8::2"), Observed: netip.MustParseAddr("2001:db8:f::9")}, Len},
+	{Message{Type: Probe, Size: 100, Nonce: 2, Sender: netip.MustParseAddr("192.0.2.1"), Batches: true}, Len},
+	{Message{Type: Ack, Size: 120, Nonce: 2, Observed: netip.IPv6Loopback()}, Len},
 }
 
 func TestRoundTrip(t *testing.T) {
@@ -80,6 +82,16 @@ func TestBytes(t *testing.T) {
 	}
 	if h := header.VXLAN(got); h.ValidVNI() || h.Flags() != 0 {
 		t.Error("a VTEP would take it for a frame")
+	}
+}
+
+// Older releases ignore the observed field of a probe, and check all others.
+func TestBatchesChangeOnlyTheObservedField(t *testing.T) {
+	m := samples[0].m
+	want := Keys{}.Append(nil, m, 0)[:offTag]
+	want[55], m.Batches = 1, true
+	if got := (Keys{}).Append(nil, m, 0)[:offTag]; !bytes.Equal(got, want) {
+		t.Errorf("got  %x\nwant %x", got, want)
 	}
 }
 

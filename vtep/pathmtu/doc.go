@@ -16,6 +16,7 @@
 //   - peer and candidate (peer.go, candidate.go): address selection.
 //   - engine (engine.go, receive.go, status.go): all peers, outstanding probes and message validation.
 //   - zeroChecksum (zero.go): whether an IPv6 path carries datagrams without a UDP checksum.
+//   - batching (batches.go): whether both ends take batches of small unencrypted frames.
 //   - meter (loss.go): packet loss, and source ports that hash onto a dead ECMP path.
 //   - Prober (prober.go, queue.go): the goroutine and its queues.
 //
@@ -24,7 +25,7 @@
 // Only an acknowledgement confirms a size. It must be authenticated with a known key, and match an outstanding probe in
 // size, address and, if keys are set, node. A size is given up only after three of its probes are lost while smaller
 // probes of the same rounds are acknowledged. An address that is not configured is used only after it has acknowledged
-// a probe. ICMP errors and incoming probes only trigger probing.
+// a probe. ICMP errors and incoming probes change no address and no size: they only trigger probing.
 //
 // # Control messages
 //

@@ -33,6 +33,7 @@ type engine struct {
 	random func() uint64
 
 	tryZero bool // probe IPv6 paths without a checksum, too
+	batches bool // the last result of Config.Batches
 	ports   int  // source ports; 0 = loss is not measured
 
 	keys probe.Keys
@@ -101,7 +102,7 @@ func (e *engine) setPeers(now time.Time, configured []Peer) {
 		}
 		p := had[address]
 		if p == nil {
-			p = &peer{address: address, since: now}
+			p = &peer{address: address, since: now, batches: batching{here: e.batches}}
 		}
 		if p.setCandidates(s.Candidates, latest(now, e.starts.Add(-startSlack))) {
 			e.starts = latest(now, e.starts).Add(startInterval)
@@ -235,6 +236,7 @@ func (e *engine) pollCandidate(now time.Time, c *candidate) {
 			"peer", c.peer.address, "address", c.remote, "state", is)
 		if is == StateLost {
 			c.askRoute, e.askRoutes = true, true
+			c.peer.forgetBatches(c)
 		}
 	}
 	for _, p := range e.probes {
@@ -252,7 +254,7 @@ func (e *engine) sendProbe(c *candidate, p Probe, zero bool) {
 	e.counters.ProbesSent++
 	e.emit(outgoing{
 		local: c.route.Local, remote: c.remote, length: p.Size - headersLen(c.remote), zero: zero,
-		message: probe.Message{Type: probe.Probe, Size: p.Size, Nonce: nonce},
+		message: probe.Message{Type: probe.Probe, Size: p.Size, Nonce: nonce, Batches: e.batches},
 	})
 }
 

@@ -32,6 +32,8 @@ type Config struct {
 	Traffic func(peer netip.Addr) uint64
 	// Changed is called with every new choice for a peer, including the first. It is not called when a peer is removed.
 	Changed func(Choice)
+	// Batches reports whether this host takes batches of small unencrypted frames now. Its probes then say so. nil = never.
+	Batches func() bool
 	// Invited is called with the flow for which a peer has called Prober.Invite, or Prober.Withdraw if trains is false.
 	// It may be nil.
 	//
@@ -140,6 +142,8 @@ type Choice struct {
 	// ZeroChecksum says that Remote is an IPv6 address which acknowledges probes without a UDP checksum.
 	ZeroChecksum bool
 	DeadPorts    uint32 // a bit for each source port whose packets do not arrive
+	// Batches says that this host and the peer both take batches of small unencrypted frames, and that Remote answers.
+	Batches bool
 }
 
 // PeerStatus describes a peer.

@@ -30,6 +30,8 @@ type peer struct {
 	traffic   uint64
 	trafficAt time.Time // when it last grew; zero = never
 
+	batches batching
+
 	moves, blackHoles uint64
 	tests             []TestResult // of the last test; nil if it did not answer
 	reported          Choice
@@ -287,6 +289,7 @@ func (p *peer) choice() Choice {
 	choice := Choice{
 		Peer: p.address, Remote: c.remote, Local: c.route.Local, Device: c.route.Device, Underlay: c.route.MTU,
 		Path: c.path(), State: c.state(), ZeroChecksum: c.zero.passes, DeadPorts: c.meter.dead,
+		Batches: p.batches.here && p.batches.there && c.usable(),
 	}
 	if c.search != nil {
 		choice.Settled, choice.Learned = c.search.Settled(), c.search.Learned()
@@ -311,6 +314,7 @@ func (c *Choice) equal(o *Choice) bool {
 		c.State == o.State &&
 		c.ZeroChecksum == o.ZeroChecksum &&
 		c.DeadPorts == o.DeadPorts &&
+		c.Batches == o.Batches &&
 		slices.Equal(c.Accept, o.Accept)
 }
 

@@ -86,8 +86,10 @@ func (p *Prober) step() (now, next time.Time) {
 	now = p.cfg.Now()
 	p.applyRequests(now)
 	p.lookUp(now)
+	batches := p.cfg.Batches != nil && p.cfg.Batches()
 
 	p.mu.Lock()
+	p.engine.setBatches(batches)
 	for _, in := range p.queue.take(&p.engine.counters) {
 		if in.hint {
 			p.engine.hint(in.at, in.remote, in.size, in.payload)

@@ -98,6 +98,7 @@ func (e *engine) receiveProbe(now time.Time, local, remote netip.Addr, m *probe.
 	if e.keys.Public() {
 		for _, c := range known {
 			c.prompt(now, size)
+			c.peer.noteBatches(m.Batches)
 		}
 		return
 	}
@@ -105,6 +106,7 @@ func (e *engine) receiveProbe(now time.Time, local, remote netip.Addr, m *probe.
 	if p == nil {
 		return // not a current peer; the reply is all it needs
 	}
+	p.noteBatches(m.Batches)
 	for _, c := range known {
 		if c.peer == p {
 			c.prompt(now, size)

@@ -74,7 +74,7 @@ func (t *Table) readRoute(p *peer) {
 	a := forward.VTEPAddress{Addr: t.assumed(name), Path: t.cfg.Tables.VTEP(p.id).Path, Accept: t.nodes[name].Candidates}
 	c, probed := t.choice(name)
 	if probed {
-		a.Addr, a.Accept = c.Remote, c.Accept
+		a.Addr, a.Accept, a.Batches = c.Remote, c.Accept, c.Batches
 	}
 	restored, ok := t.restored(name, &c)
 	if ok {
