@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sys/cpu"
+
 	"github.com/overlayd/overlayd/dataplane/forward"
 )
 
@@ -26,10 +28,26 @@ type counters struct {
 
 	samples  *forward.Samples
 	drops    forward.Drops // of datagrams that belong to no network
-	received atomic.Uint64 // datagrams
+	received atomic.Uint64 // datagrams, by the fast path
+	byWorker []workerCount // datagrams that each worker has received
 
 	mu        sync.Mutex // held by countRuleDrops
 	hostDrops ruleDrops  // by the host's rules, of no network
+}
+
+// workerCount is a counter in a cache line of its own.
+type workerCount struct {
+	_ cpu.CacheLinePad
+	atomic.Uint64
+}
+
+// datagramsIn returns all datagrams that have arrived.
+func (c *counters) datagramsIn() uint64 {
+	sum := c.received.Load()
+	for i := range c.byWorker {
+		sum += c.byWorker[i].Load()
+	}
+	return sum
 }
 
 // created counts a frame that the VTEP has made and written to the TAP of n, with this outcome.

@@ -83,8 +83,8 @@
 // settled path MTU. During a path MTU search, the packet path makes frames fit.
 //
 // Workers share forward.Tables, which they read without locks. Each queue of a TAP has a mutex for writing, because a
-// TAP may have fewer queues than there are workers. Senders hold the read lock of sockets for a batch, so that they can be
-// replaced.
+// TAP may have fewer queues than there are workers. Each worker holds a lock of its own while it sends a batch, so that the
+// destinations can be replaced. It also has its own share of the traffic counters.
 //
 // The package must not import controlplane, cmd or bench. Linux only.
 package vtep

@@ -141,7 +141,7 @@ func TestStandingQueueIsSignaled(t *testing.T) {
 			}
 			var drops, marks uint64
 			for written, end := uint64(0), time.Now().Add(linktest.Patience); drops+marks == 0 && time.Now().Before(end); s.step() {
-				for ; written < counters.TAPIn.Frames.Load()+200*50; written += 50 {
+				for ; written < counters.Totals().TAPIn.Frames.Load()+200*50; written += 50 {
 					transfer(50 * 1000)
 				}
 				drops, _ = counters.Drops.Get(forward.QueueDelay)

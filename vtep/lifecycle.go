@@ -136,7 +136,7 @@ func (l *lifecycle) newNetwork(c Network, others int) *network {
 		Learning: c.Learning, Isolate: c.Isolate, AllowNested: c.AllowNested, Sealed: c.Sealed, Subnets: c.Subnets,
 		FDB:       fdb.NewTable(maxLearned),
 		Neighbors: fdb.NewNeighbors(),
-		Counters:  new(forward.Counters),
+		Counters:  forward.NewCounters(l.workers.env.workers),
 		Limit:     forward.NewLimiter(c.FloodRate, c.FloodBurst),
 	}
 	if len(c.Gateways) > 0 || c.Sandbox && l.features.on(FeatureDNS) { // before the fast path's goroutine can read it

@@ -34,7 +34,7 @@ func (l *networkList) add(n *network) {
 func (l *networkList) remove(n *network) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.sent += n.fwd.Counters.UnderlayOut.Frames.Load()
+	l.sent += n.fwd.Counters.Totals().UnderlayOut.Frames.Load()
 	l.networks = slices.DeleteFunc(slices.Clone(l.networks), func(o *network) bool { return o == n })
 	delete(l.names, n.cfg.Name)
 }
@@ -77,7 +77,7 @@ func (l *networkList) datagramsSent() uint64 {
 	defer l.mu.RUnlock()
 	sent := l.sent
 	for _, n := range l.networks {
-		sent += n.fwd.Counters.UnderlayOut.Frames.Load() // one frame per datagram
+		sent += n.fwd.Counters.Totals().UnderlayOut.Frames.Load() // one frame per datagram
 	}
 	return sent
 }

@@ -46,7 +46,7 @@ const (
 // openedTAP is an open TAP and its assignment to workers.
 type openedTAP struct {
 	*tap.Device
-	writing []sync.Mutex // serialises the writers of each queue
+	writing []workerLock // serialises the writers of each queue
 	first   int          // the worker that reads the first queue; the next one reads the second
 }
 

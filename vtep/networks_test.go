@@ -276,7 +276,7 @@ func TestRemovalSendsWhatWaits(t *testing.T) {
 	linktest.Must(t, link.SetDown("blue0"))
 	linktest.Must(t, w.leave(n))
 	conserved(t, "blue", v.Networks()[0].Counters)
-	if out := n.fwd.Counters.UnderlayOut.Frames.Load(); out < frames {
+	if out := n.fwd.Counters.Totals().UnderlayOut.Frames.Load(); out < frames {
 		t.Errorf("%d of %d frames were sent; drops %+v", out, frames, v.Drops())
 	}
 	linktest.Must(t, w.set.Close())

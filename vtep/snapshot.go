@@ -17,7 +17,7 @@ func (v *VTEP) Status() Status {
 	s := Status{
 		Port:         v.cfg.Underlay.Port,
 		Features:     v.features.list(),
-		DatagramsIn:  v.counters.received.Load(),
+		DatagramsIn:  v.counters.datagramsIn(),
 		DatagramsOut: v.list.datagramsSent(),
 	}
 	s.Addresses, s.ReceiveOverflow = v.sockets.status()
@@ -74,9 +74,10 @@ func trafficOf(t *forward.Traffic) Traffic {
 }
 
 func countersOf(c *forward.Counters) Counters {
+	t := c.Totals()
 	out := Counters{
-		TAPIn: trafficOf(&c.TAPIn), TAPOut: trafficOf(&c.TAPOut),
-		UnderlayIn: trafficOf(&c.UnderlayIn), UnderlayOut: trafficOf(&c.UnderlayOut),
+		TAPIn: trafficOf(&t.TAPIn), TAPOut: trafficOf(&t.TAPOut),
+		UnderlayIn: trafficOf(&t.UnderlayIn), UnderlayOut: trafficOf(&t.UnderlayOut),
 		Created: c.Created.Load(), Suppressed: c.Suppressed.Load(),
 		MSSClamped: c.MSSClamped.Load(), ICMPSent: c.ICMPSent.Load(), ICMPLimited: c.ICMPLimited.Load(),
 		Fragmented: c.Fragmented.Load(), Resegmented: c.Resegmented.Load(), Split: c.Split.Load(), ECNMarked: c.ECNMarked.Load(),

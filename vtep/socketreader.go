@@ -30,7 +30,7 @@ func (w *worker) newSocketReader(e *underlay.Endpoint, i int, class *fq.Class) *
 	in := &socketReader{
 		w: w, local: e.Local, receiver: e.Receivers[i],
 		ingress: forward.NewIngress(w.env.tables, &w.env.counters.drops, w.env.counters.samples, forward.Options{
-			Port: w.env.vxlanPort, Arena: w.arena, Backlog: w.backlog,
+			Worker: w.index, Port: w.env.vxlanPort, Arena: w.arena, Backlog: w.backlog,
 		}),
 	}
 	in.lane = fq.Lane{Class: class, Forward: in.forwardQueued}
@@ -88,7 +88,7 @@ func (in *socketReader) forward(packets int) {
 		in.w.sendCollected() // small frames do not wait for bulk traffic
 	}
 	in.ingress.Process(buffers, env.now())
-	env.counters.received.Add(uint64(in.ingress.Datagrams))
+	env.counters.byWorker[in.w.index].Add(uint64(in.ingress.Datagrams))
 	for _, s := range in.ingress.Moved {
 		if n := in.w.networks[s.Net]; n != nil {
 			n.fast.Tables.Moved(s.MAC) // before a reply is sent

@@ -33,9 +33,12 @@ type sockets struct {
 
 	retired atomic.Uint64 // receive overflow of endpoints that are gone
 
-	mu        sync.RWMutex           // workers hold the read lock while they send a batch
+	// Each worker holds its own lock while it sends a batch. The read lock of mu would be a cache line that all of them write.
+	sending []workerLock
+
+	mu        sync.RWMutex
 	endpoints peers.Endpoints        // replaced as a whole
-	dests     []underlay.Destination // indexed by fdb.VTEPID
+	dests     []underlay.Destination // indexed by fdb.VTEPID; written with mu and all of sending held
 }
 
 // all returns the endpoints in use. The slice does not change.
@@ -71,6 +74,10 @@ func (s *sockets) source(id fdb.VTEPID) netip.Addr {
 func (s *sockets) setDestinations(dests []underlay.Destination) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	for i := range s.sending {
+		s.sending[i].Lock()
+		defer s.sending[i].Unlock()
+	}
 	s.dests = dests
 }
 

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 
 	"golang.org/x/sys/unix"
 
@@ -107,7 +106,7 @@ func (t *taps) create(n *network) error {
 			}
 			dev.Store()
 		}
-		n.tap.Store(&openedTAP{Device: dev, writing: make([]sync.Mutex, len(dev.Queues)), first: first})
+		n.tap.Store(&openedTAP{Device: dev, writing: make([]workerLock, len(dev.Queues)), first: first})
 		return nil
 	})
 }

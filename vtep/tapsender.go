@@ -30,8 +30,8 @@ func (w *worker) newTAPSender(n *network) *tapSender {
 	}
 	egress := forward.NewEgress(w.env.tables, n.fwd, w.env.counters.samples, forward.Options{
 		Port: w.env.vxlanPort, Buckets: w.env.features.buckets(), MaxSegments: underlay.MaxSegments,
-		BatchTCP: w.env.features.on(FeatureUDPGSO),
-		Arena:    w.arena, Backlog: w.backlog, Sealer: w.sealer, Scratch: w.scratch,
+		Worker: w.index, BatchTCP: w.env.features.on(FeatureUDPGSO),
+		Arena: w.arena, Backlog: w.backlog, Sealer: w.sealer, Scratch: w.scratch,
 	})
 	return &tapSender{w: w, n: n, egress: egress}
 }
@@ -90,7 +90,8 @@ func (o *tapSender) process(frames []frame.Frame) {
 // send calls decide, then passes the resulting datagrams and replies to the kernel.
 func (o *tapSender) send(decide func()) {
 	env, e := o.w.env, o.egress
-	env.sockets.mu.RLock()
+	sending := &env.sockets.sending[o.w.index]
+	sending.Lock()
 	decide()
 	o.epoch = env.fast.Epoch()
 	for more := true; more; more = e.Seal() {
@@ -98,7 +99,7 @@ func (o *tapSender) send(decide func()) {
 			o.w.sender.Send(e.Sends, e.Pieces, env.sockets.dests, o)
 		}
 	}
-	env.sockets.mu.RUnlock()
+	sending.Unlock()
 	for i := range e.Answers {
 		outcome := o.n.write(o.w.index, &gro.Item{Pieces: e.Answers[i : i+1]})
 		e.ReportAnswer(e.Answers[i], outcome)

@@ -125,9 +125,10 @@ func New(cfg Config) (*VTEP, error) {
 	}
 	v := &VTEP{
 		cfg: cfg, log: cfg.Log, health: health.New(cfg.Log), clock: clock{time.Now()}, features: f,
-		tables: forward.NewTables(), dirty: loop.NewSignal(),
+		tables: forward.NewTablesFor(cfg.Queues), dirty: loop.NewSignal(),
 	}
 	v.counters = counters{clock: v.clock, features: f, log: v.log, samples: forward.NewSamples(sampleCount)}
+	v.counters.byWorker = make([]workerCount, cfg.Queues)
 	v.taps = taps{workers: &v.workers, queues: newQueueBudget(cfg.Store), store: cfg.Store, disabled: cfg.Disable, features: f}
 	for range cfg.Queues {
 		v.taps.memory = append(v.taps.memory, tap.NewMemory())
@@ -191,6 +192,7 @@ func (v *VTEP) open() error {
 	defer v.change.Unlock()
 	v.openFastPath()
 	v.sockets = sockets{cfg: v.cfg.Underlay, workers: v.cfg.Queues, port: v.port, store: v.cfg.Store, features: v.features, log: v.log}
+	v.sockets.sending = make([]workerLock, v.cfg.Queues)
 	if _, _, err := v.sockets.move(locals); err != nil {
 		return err
 	}

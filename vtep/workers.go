@@ -2,12 +2,20 @@ package vtep
 
 import (
 	"errors"
+	"sync"
 	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/cpu"
 
 	"github.com/overlayd/overlayd/vtep/internal/peers"
 )
+
+// workerLock is a mutex that one worker takes often. It has a cache line of its own, so that the locks of others do not slow it.
+type workerLock struct {
+	_ cpu.CacheLinePad
+	sync.Mutex
+}
 
 // workerPool starts and ends the workers, and passes changes to them.
 type workerPool struct {

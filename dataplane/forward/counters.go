@@ -41,8 +41,10 @@ func (d *Drops) Sum() uint64 {
 }
 
 // Counters are the statistics of one network. The package comment gives their invariant. All methods are safe for
-// concurrent use. Workers update the busy counters once per batch.
+// concurrent use.
 type Counters struct {
+	shares *[]networkShare // see NewCounters; the pointer keeps the type comparable
+
 	TAPIn, TAPOut           Traffic
 	UnderlayIn, UnderlayOut Traffic
 	Created                 atomic.Uint64

@@ -27,7 +27,8 @@
 // programs of the fast path check. Tables also counts that traffic (pair.go).
 //
 // Concurrency. An Egress or Ingress belongs to one goroutine. Tables, Networks, Limiters and Counters are shared
-// between workers and with the code that updates them. All reads on the packet path are lock-free.
+// between workers and with the code that updates them. All reads on the packet path are lock-free. Each worker can
+// have its own traffic counters (shares.go).
 //
 // The package imports only the other packages of dataplane.
 package forward

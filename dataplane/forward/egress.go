@@ -28,6 +28,7 @@ const maxTrainFrame = 3 << 10
 
 // Options holds the underlay's limits and the worker's buffers.
 type Options struct {
+	Worker      int        // the goroutine's number, from 0; it selects its share of NewCounters and NewTablesFor
 	Port        uint16     // UDP port of VXLAN, to recognise VXLAN inside VXLAN
 	Buckets     int        // number of outer source ports to spread flows over; a power of two
 	MaxSegments int        // datagrams that one send may carry
@@ -186,7 +187,7 @@ func (e *Egress) begin(now int64) {
 // end adds the batch to the counters.
 func (e *Egress) end() {
 	c := e.net.Counters
-	c.TAPIn.Add(e.in.frames, e.in.bytes)
+	c.share(e.opt.Worker, tapIn).Add(e.in.frames, e.in.bytes)
 	if e.created != 0 {
 		c.Created.Add(uint64(e.created))
 	}
@@ -615,9 +616,9 @@ func (e *Egress) drop(reason DropReason, frames int, b []byte, to *VTEP) {
 // Report counts the outcome for the given frames and bytes of s. NotDropped means that the kernel accepted them.
 func (e *Egress) Report(s *Send, frames, bytes int, outcome DropReason) {
 	c, to := e.net.Counters, &e.view.vteps[s.VTEP]
-	to.sent.Add(frames, bytes)
+	to.share(e.opt.Worker).sent.Add(frames, bytes)
 	if outcome == NotDropped {
-		c.UnderlayOut.Add(frames, bytes)
+		c.share(e.opt.Worker, underlayOut).Add(frames, bytes)
 		return
 	}
 	c.Drops.Add(outcome, frames, e.now)
@@ -634,7 +635,7 @@ func (e *Egress) Report(s *Send, frames, bytes int, outcome DropReason) {
 // ReportAnswer counts the outcome of writing answer to the TAP. NotDropped means that the kernel accepted it.
 func (e *Egress) ReportAnswer(answer []byte, outcome DropReason) {
 	if outcome == NotDropped {
-		e.net.Counters.TAPOut.Add(1, len(answer))
+		e.net.Counters.share(e.opt.Worker, tapOut).Add(1, len(answer))
 		return
 	}
 	e.net.Counters.Drops.Add(outcome, 1, e.now)

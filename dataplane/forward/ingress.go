@@ -153,7 +153,7 @@ func (in *Ingress) begin(now int64) {
 func (in *Ingress) end() {
 	for _, o := range in.used {
 		o.used = false
-		o.net.Counters.UnderlayIn.Add(o.in.frames, o.in.bytes)
+		o.net.Counters.share(in.opt.Worker, underlayIn).Add(o.in.frames, o.in.bytes)
 		o.in.frames, o.in.bytes = 0, 0
 		if items := o.gro.Items(); len(items) > 0 {
 			in.Deliveries = append(in.Deliveries, Delivery{Net: o.net, Items: items})
@@ -184,7 +184,7 @@ func (in *Ingress) receive(r *Received) {
 	if !in.known {
 		in.vtep, in.known = in.view.byAddr[r.From]
 		if in.known && in.queue.again == nil {
-			in.view.vteps[in.vtep].heard.Store(in.now) // once per batch and source
+			in.view.vteps[in.vtep].share(in.opt.Worker).heard.Store(in.now) // once per batch and source
 		}
 	}
 	in.tos, in.trainSink, in.sealed.trainSink = r.TOS, nil, nil
@@ -495,7 +495,7 @@ func (in *Ingress) dropOuter(reason DropReason, frames int, b []byte) {
 // Report counts the outcome of writing item to n's TAP. NotDropped means that the kernel accepted it.
 func (in *Ingress) Report(n *Network, item *gro.Item, outcome DropReason) {
 	if outcome == NotDropped {
-		n.Counters.TAPOut.Add(item.Frames, item.Bytes)
+		n.Counters.share(in.opt.Worker, tapOut).Add(item.Frames, item.Bytes)
 		return
 	}
 	n.Counters.Drops.Add(outcome, item.Frames, in.now)

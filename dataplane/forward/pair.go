@@ -125,7 +125,7 @@ func (p *Pair) maxMSS(n *Network, room int) mtu.MSS {
 func (t *Tables) CountLeft(f *Fate, frames, bytes int) {
 	f.Net.Counters.TAPIn.Add(frames, bytes)
 	f.Net.Counters.UnderlayOut.Add(frames, bytes)
-	t.view.Load().vteps[f.VTEP].sent.Add(frames, bytes)
+	t.view.Load().vteps[f.VTEP].share(0).sent.Add(frames, bytes)
 }
 
 // CountArrived counts frames and bytes of p that the fast path delivered under a verdict from Arrive. now is when the
@@ -137,7 +137,8 @@ func (t *Tables) CountArrived(f *Fate, p Pair, frames, bytes int, now int64) {
 	}
 	f.Net.Counters.UnderlayIn.Add(frames, bytes)
 	f.Net.Counters.TAPOut.Add(frames, bytes)
-	if heard := t.view.Load().vteps[f.VTEP].heard; heard.Load() < now {
+	heard := &t.view.Load().vteps[f.VTEP].share(0).heard
+	if heard.Load() < now {
 		heard.Store(now)
 	}
 	if f.Net.Learning {

@@ -270,7 +270,7 @@ func (in *Ingress) open(b []byte) {
 	}
 	if s.last != k {
 		s.last = k
-		in.view.vteps[k.vtep].heard.Store(in.now)
+		in.view.vteps[k.vtep].share(in.opt.Worker).heard.Store(in.now)
 	}
 	in.trainSink, in.trainHeader = s.trainSink, s.trainHeader
 	in.opened(k, text, 0)

@@ -29,11 +29,15 @@ type Tables struct {
 	view    atomic.Pointer[view]
 	changed func()
 	acks    *ackTable
+	workers int
 }
 
 // NewTables returns empty tables.
-func NewTables() *Tables {
-	t := &Tables{acks: new(ackTable)}
+func NewTables() *Tables { return NewTablesFor(1) }
+
+// NewTablesFor returns empty tables in which each of so many workers counts its traffic with a VTEP apart; see Options.Worker.
+func NewTablesFor(workers int) *Tables {
+	t := &Tables{acks: new(ackTable), workers: workers}
 	t.view.Store(&view{networks: map[addr.VNI]*Network{}, byAddr: map[netip.Addr]fdb.VTEPID{}})
 	return t
 }

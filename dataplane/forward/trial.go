@@ -5,7 +5,6 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
-	"sync/atomic"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/fdb"
@@ -111,7 +110,7 @@ func (t *Tables) privateCopy(n *Network) (*Tables, *Network) {
 	v.networks = map[addr.VNI]*Network{n.VNI: own}
 	v.vteps = slices.Clone(v.vteps)
 	for i := range v.vteps {
-		v.vteps[i].heard, v.vteps[i].sent = new(atomic.Int64), new(Traffic)
+		v.vteps[i].shares = make([]vtepShare, 1)
 	}
 	tables := new(Tables)
 	tables.view.Store(&v)

@@ -3,7 +3,6 @@ package forward
 import (
 	"net/netip"
 	"slices"
-	"sync/atomic"
 
 	"github.com/overlayd/overlayd/dataplane/fdb"
 	"github.com/overlayd/overlayd/dataplane/mtu"
@@ -17,8 +16,7 @@ type VTEP struct {
 	// to it.
 	MaxFrame int
 
-	heard *atomic.Int64
-	sent  *Traffic
+	shares []vtepShare // by worker
 }
 
 // VTEPAddress holds a VTEP's destination address and accepted source addresses.
@@ -33,27 +31,30 @@ type VTEPAddress struct {
 
 // Heard returns when the last datagram arrived from v, on the clock passed to Ingress.Process, or 0.
 func (v VTEP) Heard() int64 {
-	if v.heard == nil {
-		return 0
+	var last int64
+	for i := range v.shares {
+		last = max(last, v.shares[i].heard.Load())
 	}
-	return v.heard.Load()
+	return last
 }
 
 // Sent returns the number of datagrams passed to the kernel for v. It includes failed sends, because they also show
 // that the path is in use and needs probing.
 func (v VTEP) Sent() uint64 {
-	if v.sent == nil {
-		return 0
+	var frames uint64
+	for i := range v.shares {
+		frames += v.shares[i].sent.Frames.Load()
 	}
-	return v.sent.Frames.Load()
+	return frames
 }
 
 // SentBytes returns how many bytes of inner frames were in the datagrams that Sent counts.
 func (v VTEP) SentBytes() uint64 {
-	if v.sent == nil {
-		return 0
+	var bytes uint64
+	for i := range v.shares {
+		bytes += v.shares[i].sent.Bytes.Load()
 	}
-	return v.sent.Bytes.Load()
+	return bytes
 }
 
 // AddVTEP returns the ID of the VTEP named a, adding it if necessary. IDs never change. A new VTEP gets the destination
@@ -65,7 +66,7 @@ func (t *Tables) AddVTEP(a netip.Addr, path mtu.PathMTU) fdb.VTEPID {
 	if id, ok := old.byAddr[a]; ok && old.vteps[id].Name == a {
 		return id
 	}
-	v := VTEP{Name: a, heard: new(atomic.Int64), sent: new(Traffic)}
+	v := VTEP{Name: a, shares: make([]vtepShare, max(1, t.workers))}
 	v.move(VTEPAddress{Addr: a, Path: path})
 	t.publishVTEPs(append(slices.Clone(old.vteps), v))
 	return fdb.VTEPID(len(old.vteps))

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"unsafe"
 
+	"golang.org/x/sys/cpu"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/frame"
@@ -27,8 +28,12 @@ const (
 type vnetQueue struct {
 	fd  int
 	mem []byte
-	hdr [vnetHeader]byte
 	iov []unix.Iovec // allocated on demand by Write, because most queues are only read
+
+	// Each Write changes hdr, while other threads read this queue and write to the next one in memory.
+	_   cpu.CacheLinePad
+	hdr [vnetHeader]byte
+	_   cpu.CacheLinePad
 }
 
 func openVNet(c Config, inherited []int) (*Device, error) {

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"unsafe"
 
+	"golang.org/x/sys/cpu"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/forward"
@@ -33,6 +34,8 @@ type Receiver struct {
 	next  int // buffers the next receive may fill: see adapt
 
 	drainErrors func() // of a socket that also sends; nil otherwise
+
+	_ cpu.CacheLinePad // the next Receiver in memory belongs to another reader
 }
 
 // buffers holds the memory for one recvmmsg.

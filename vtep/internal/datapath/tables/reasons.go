@@ -131,7 +131,7 @@ func (n *Network) SlowFrames() (frames slowpath.Counts, enabled bool) {
 	n.t.mu.Lock()
 	defer n.t.mu.Unlock()
 	// A program counts a frame before a worker does. Reading in the opposite order keeps queued frames out of Unknown.
-	unexplained := n.fwd.Counters.UnderlayIn.Frames.Load() - n.in.Frames.Load()
+	unexplained := n.fwd.Counters.Totals().UnderlayIn.Frames.Load() - n.in.Frames.Load()
 	frames, enabled = n.formerSlow, n.t.enabled[n.fwd.VNI] == n
 	if enabled {
 		frames.Add(readReasons(n.t.networkReasons, n.vni))
