@@ -116,7 +116,8 @@ func CommandWith(end Standalone) *cobra.Command {
 	f.BoolVar(&s.packetRate, "packet-rate", false,
 		"with --to and --overview: also search for the highest packet rate without loss at each frame size, after RFC 2544")
 	f.BoolVar(&s.local, "local-paths", false,
-		"with --overview: also measure egress, a published port and two containers of one host, beside a plain bridge")
+		"with --overview: also measure egress, a published port, two containers of one host and the host's own traffic, "+
+			"beside a plain bridge")
 	f.StringVar(&s.rival, "rival", rivalNone, "with --overview: compare the encrypted network with the tunnel of this `name`: "+
 		"wireguard (the kernel's), nebula, wireguard-go, or auto for the first that is installed")
 	f.StringSliceVar(&s.Contenders, "contenders", []string{wordDefault},

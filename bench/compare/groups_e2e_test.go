@@ -38,6 +38,7 @@ func TestGroups(t *testing.T) {
 		"overlayd-egress/bridge-egress",
 		"overlayd-published/bridge-published",
 		"overlayd-one-host/bridge-one-host",
+		"overlayd-host/bridge-host",
 	} {
 		if !strings.Contains(out, want) || !strings.Contains(string(html), want) {
 			t.Errorf("the output or the page lacks %q:\n%s", want, out)

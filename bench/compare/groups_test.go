@@ -38,7 +38,8 @@ func TestTurnsOfGroups(t *testing.T) {
 	fakePrograms(t, map[string]string{"nebula": "echo Version: 1.2.3", "nebula-cert": ""})
 	const (
 		wires = "kernel, encrypted, nebula; kernel-vm, encrypted-vm"
-		local = "; bridge-egress, overlayd-egress; bridge-published, overlayd-published; bridge-one-host, overlayd-one-host"
+		local = "; bridge-egress, overlayd-egress; bridge-published, overlayd-published; bridge-one-host, overlayd-one-host" +
+			"; bridge-host, overlayd-host"
 	)
 	v, mtus := overviewWithGroups(t), map[string]int{}
 	for _, c := range v.contenders {

@@ -17,6 +17,7 @@ const (
 	egressPath    = "egress"
 	publishedPath = "published"
 	oneHostPath   = "one-host"
+	hostPath      = "host"
 )
 
 // localContainers is the number of containers in the lab of a local path.
@@ -41,6 +42,7 @@ func (v *overview) addLocalPaths() {
 		{Name: egressPath, Title: "Egress from a container to an outside host"},
 		{Name: publishedPath, Title: "From an outside host to a published port"},
 		{Name: oneHostPath, Title: "Two containers of one host"},
+		{Name: hostPath, Title: "From the host itself to an outside host"},
 	} {
 		g.Subject, g.Baseline = overlaydName+"-"+g.Name, "bridge-"+g.Name
 		bridge := contender{
@@ -62,7 +64,7 @@ func (v *overview) addLocalPaths() {
 
 // isLocal reports whether the contender measures a local path.
 func (c *contender) isLocal() bool {
-	return c.group == egressPath || c.group == publishedPath || c.group == oneHostPath
+	return slices.Contains([]string{egressPath, publishedPath, oneHostPath, hostPath}, c.group)
 }
 
 // setUpLocalPath sets s.path. All local paths have the same lab, so that they pass the same rules: a host with two containers, of which
@@ -81,6 +83,8 @@ func (s *contenderLab) setUpLocalPath(ctx context.Context) error {
 		s.path = path{from: outside, to: s.inside[1], address: host.Underlay()[0].Addr(), translated: server}
 	case oneHostPath:
 		s.path = path{from: s.inside[0], to: s.inside[1], address: server}
+	case hostPath:
+		s.path.from = host
 	}
 	return nil
 }

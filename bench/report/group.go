@@ -7,7 +7,7 @@ import (
 
 // Group compares two contenders of an Overview in a table of its own.
 type Group struct {
-	Name     string `json:"name"` // rival, egress, published or one-host
+	Name     string `json:"name"` // rival, egress, published, one-host or host
 	Title    string `json:"title"`
 	Subject  string `json:"subject"`  // the contender that runs overlayd
 	Baseline string `json:"baseline"` // the other contender; Result.Ratio refers to Contender.Baseline, which may differ
