@@ -47,4 +47,8 @@ func TestTransitLeavesBridgesAlone(t *testing.T) {
 	if ask(t, w.outside, "tcp", neighbour, 80) != "" {
 		t.Error("the outside reaches an unpublished port on Docker's bridge")
 	}
+	shell(t, w.host, "nft 'table ip docker { chain c { type nat hook prerouting priority -100; tcp dport 8080 dnat to %v:80; }; }'", neighbour)
+	if answer(t, w.outside, "tcp", hostOutside[0], 8080) == "" {
+		t.Error("the outside does not reach a port that Docker publishes")
+	}
 }

@@ -78,3 +78,20 @@ func TestTrial(t *testing.T) {
 		})
 	}
 }
+
+// DNAT lets a packet from outside leave the forward chain early. A container's packet still meets the rules of its network.
+func TestTranslatedEgressIsFiltered(t *testing.T) {
+	w := newWorld(t)
+	w.apply(t)
+	linktest.In(t, w.host, func() {
+		trial, err := Read()
+		linktest.Must(t, err)
+		f := trial.Passes(&Packet{
+			In: w.networks[0].Device, Out: "eth0", Src: inside(0, 2)[0], Dst: netip.MustParseAddr("169.254.0.1"),
+			Protocol: unix.IPPROTO_TCP, DstPort: 80, Translated: true,
+		})
+		if f.Reason != forward.MetadataClosed {
+			t.Errorf("%+v; want %v", f, forward.MetadataClosed)
+		}
+	})
+}

@@ -121,6 +121,7 @@ func TestResult(t *testing.T) {
 		input("counter; numgen random mod 9 0 drop"):                                                   "unsure rule 2 of chain i (nftables, table inet t)",
 		input("policy drop; meta length < 99 accept"):                                                  "unsure rule 1 of chain i (nftables, table inet t)",
 		input("meta length < 99 drop; drop"):                                                           "dropped rule 2 of chain i (nftables, table inet t)",
+		input("@th,96,32 & 0x60000 == 0x20000 drop"):                                                   "dropped rule 1 of chain i (nftables, table inet t)",
 		input("drop") + "; nft 'add table inet t { flags dormant; }'":                                  "[]",
 		"nft 'table netdev t { chain i { type filter hook ingress device eth0 priority 0; drop; }; }'": "dropped rule 1 of chain i (nftables, table netdev t)",
 		"iptables-legacy -t raw -A PREROUTING -p tcp -j DROP":                                          "dropped rule 1 of chain PREROUTING (iptables-legacy, table raw)",

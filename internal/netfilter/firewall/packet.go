@@ -211,7 +211,7 @@ func (p *Packet) network() value {
 // tcpFlagsAt is an offset in the TCP header.
 const tcpFlagsAt = 13
 
-const udpHeaderLen = 8
+const tcpHeaderLen, udpHeaderLen = 20, 8
 
 // whole returns the packet from its IP header on.
 func (p *Packet) whole() value {
@@ -239,7 +239,7 @@ func (p *Packet) transport() value {
 		} else if p.State == Established {
 			flags = ack
 		}
-		return append(ports.slice(0, tcpFlagsAt), exact(flags)...)
+		return append(ports.slice(0, tcpFlagsAt), exact(flags)...).slice(0, tcpHeaderLen)
 	}
 	return append(ports.slice(0, udpHeaderLen), exact([]byte(p.Payload)...)...)
 }

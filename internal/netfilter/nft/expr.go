@@ -102,6 +102,9 @@ func (f Field) Is(value ...byte) []expr.Any { return Equal(f.Load(), value) }
 
 // Within matches the addresses of a prefix.
 func (f Field) Within(p netip.Prefix) []expr.Any {
+	if p.IsSingleIP() {
+		return f.Is(p.Addr().AsSlice()...)
+	}
 	return Masked(f.Load(), net.CIDRMask(p.Bits(), p.Addr().BitLen()), p.Masked().Addr().AsSlice())
 }
 
@@ -157,28 +160,32 @@ func Jump(chain string) []expr.Any {
 	return []expr.Any{&expr.Verdict{Kind: expr.VerdictJump, Chain: chain}}
 }
 
-// SYN matches the TCP segments that may carry an MSS option (RFC 9293, section 3.1).
+// The offset of the flags in the TCP header, and two of them (RFC 9293, section 3.1).
+const tcpFlagsAt, syn, rst = 13, 2, 4
+
+// SYN matches the TCP segments that may carry an MSS option.
 func SYN() []expr.Any {
-	const flags, syn, rst = 13, 2, 4
-	return append(
-		Protocol(unix.IPPROTO_TCP),
-		Masked(Field{expr.PayloadBaseTransportHeader, flags, 1}.Load(), []byte{syn | rst}, []byte{syn})...,
-	)
+	return append(Protocol(unix.IPPROTO_TCP), Masked(Transport(tcpFlagsAt, 1).Load(), []byte{syn | rst}, []byte{syn})...)
 }
 
-// SYNOrReset matches the TCP segments that open or abort a connection.
-func SYNOrReset() []expr.Any {
-	const flags, syn, rst = 13, 2, 4
-	return append(Protocol(unix.IPPROTO_TCP), Not(Masked(Transport(flags, 1).Load(), []byte{syn | rst}, []byte{0}))...)
+// CheapSYN is SYN for a rule that every packet passes. nft lists it as "@th,96,32 & 0x60000 == 0x20000 meta l4proto tcp".
+func CheapSYN() []expr.Any { return append(synAndReset(syn), Protocol(unix.IPPROTO_TCP)...) }
+
+// SYNOrReset matches the TCP segments that open or abort a connection. It is as cheap as CheapSYN.
+func SYNOrReset() []expr.Any { return append(Not(synAndReset(0)), Protocol(unix.IPPROTO_TCP)...) }
+
+// synAndReset matches if those two flags have the value. It loads the 4 bytes around them, because the kernel needs a function call
+// for a mask of any other size, and another for the protocol. The caller must check the protocol afterwards.
+func synAndReset(value byte) []expr.Any {
+	return Masked(Transport(tcpFlagsAt-1, 4).Load(), []byte{0, syn | rst, 0, 0}, []byte{0, value, 0, 0})
 }
 
 // StrayReset matches the reset with which TCP answers a segment that conntrack calls invalid and that has no socket. A socket that
 // aborts its connection also sets ACK.
 func StrayReset() []expr.Any {
-	const flags, rst = 13, 4
 	return slices.Concat(
 		Protocol(unix.IPPROTO_TCP),
-		Field{expr.PayloadBaseTransportHeader, flags, 1}.Is(rst),
+		Transport(tcpFlagsAt, 1).Is(rst),
 		ConntrackBits(expr.CtKeySTATE, expr.CtStateBitINVALID),
 	)
 }

@@ -99,7 +99,9 @@ func (b *builder) closeLoopback() {
 	const closed = "loopback_rules"
 	b.filter("loopback", nftables.ChainHookPrerouting, nftables.ChainPriorityRaw, nil, func(r *nft.Rules) {
 		for _, f := range []address{nft.Destination, nft.Source} {
-			r.Add("127.0.0.0/8 from a container", within(f, localnet), from(anyGateway), nft.Jump(closed))
+			// The first byte precedes the family, because the kernel compares it without a function call.
+			firstByte := nft.Network(f(localnet.Addr()).Offset, 1).Is(localnet.Addr().As4()[0])
+			r.Add("127.0.0.0/8 from a container", firstByte, nft.OfFamily(localnet.Addr()), from(anyGateway), nft.Jump(closed))
 		}
 	})
 	b.chain(closed, nil, func(r *nft.Rules) {
@@ -117,11 +119,12 @@ func (b *builder) filterForwarded(noTransit Families) {
 	closesTransit := noTransit != Families{}
 	cloudDNS := b.allowCloudDNS("cloud_dns")
 	b.filter(forwardChain, nftables.ChainHookForward, nftables.ChainPriorityFilter, closesTransit, func(r *nft.Rules) {
-		r.Add("SYN", nft.SYN(), nft.Jump(synChain))
+		r.Add("SYN", nft.CheapSYN(), nft.Jump(synChain))
 		r.Add("established, and not from a container", nft.Not(from(anyGateway)), established, accept)
 		for _, family := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
 			r.Add("established egress", notToMetadata(family), nft.Not(to(anyGateway)), established, accept)
 		}
+		r.Add("to a port that any program publishes, and not from a container", nft.Not(from(anyGateway)), afterDNAT, accept)
 		r.Add("DNS", from(anyGateway), cloudDNS)
 		r.Add("from a network", dispatch(expr.MetaKeyIIFNAME, fromNetwork))
 		r.Add("to a network", dispatch(expr.MetaKeyOIFNAME, toNetwork))
@@ -147,7 +150,6 @@ func (b *builder) closeTransit(f Families) {
 		// Docker may start while no overlayd runs to remove this chain.
 		r.Add("from Docker's containers", from("docker*"), accept)
 		r.Add("from Docker's containers", from("br-*"), accept)
-		r.Add("ports that other programs publish", afterDNAT, accept)
 		if f.IPv4 {
 			r.Add("this host is no router: set net.ipv4.ip_forward=1 to make it one", nft.OfFamily(netip.IPv4Unspecified()), countAndDrop)
 		}

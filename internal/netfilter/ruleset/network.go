@@ -106,9 +106,9 @@ func (n *Network) filterIngress(r *nft.Rules) {
 	r.Add("ports that are not published are closed", outside, nft.Not(established), nft.Not(afterDNAT), n.countAndDrop(notPublished))
 }
 
-// admitSYN prepares the TCP connections that match. It lowers their MSS to what their route carries.
+// admitSYN prepares the TCP connections that match. It lowers their MSS to what their route carries. Only SYNs may match.
 func admitSYN(r *nft.Rules, p part, direction string, match []expr.Any) {
-	r.Add("clamp the MSS "+direction+" containers to the route", match, nft.SYN(), halfClosed(p).Statement(), nft.ClampMSS())
+	r.Add("clamp the MSS "+direction+" containers to the route", match, halfClosed(p).Statement(), nft.ClampMSS())
 }
 
 // allowCloudDNS adds a chain that accepts DNS queries for the resolver of a cloud, and returns a rule that jumps there. The rule must

@@ -28,13 +28,13 @@ func (b *builder) routed(n *Network) {
 			r.Add("from the network", match, nft.Jump(n.name("leave")))
 		}
 		for _, match := range goes {
-			admitSYN(r, n.part(), "to", match)
+			admitSYN(r, n.part(), "to", slices.Concat(nft.CheapSYN(), match))
 			r.Add("to the network", match, nft.Jump(n.name("to")))
 		}
 	})
 	cloudDNS := b.allowCloudDNS(n.name("cloud_dns"))
 	b.chain(n.name("leave"), where, func(r *nft.Rules) {
-		admitSYN(r, n.part(), "from", nil)
+		admitSYN(r, n.part(), "from", nft.CheapSYN())
 		for _, match := range goes {
 			r.Add("within the network", match, accept)
 		}

@@ -89,13 +89,18 @@ func (b *builder) confine(u *Underlay) {
 	if len(u.Interfaces) == 0 {
 		return
 	}
-	check, countAndDrop := underlayPart.name("check"), b.counter(underlayPart.name("left"))
+	rules, check := underlayPart.name("postrouting_rules"), underlayPart.name("check")
+	countAndDrop := b.counter(underlayPart.name("left"))
 	peers := b.list(underlayPart.name("peers"), u.Peers)
 	exempt := b.list(underlayPart.name("exempt"), u.Exempt)
 	inputs := []any{u.Interfaces, u.Limited, u.Prefixes, exempt, u.Addresses, peers, u.VXLANPort, u.GossipPort, u.ControlPort}
 	// It runs before SNAT, and after the chains that may route a packet again.
 	b.filter(underlayPart.name("postrouting"), nftables.ChainHookPostrouting, nftables.ChainPriorityFilter, inputs, func(r *nft.Rules) {
-		r.Add("no port of overlayd", u.otherPorts(), accept)
+		for _, match := range u.ports() {
+			r.Add("a port of overlayd", match, nft.Jump(rules))
+		}
+	})
+	b.chain(rules, inputs, func(r *nft.Rules) {
 		u.acceptByInterface(r)
 		for _, l := range exempt {
 			l.add(r, "VXLAN to a peer of a static network", nft.Destination, slices.Concat(toPort(unix.IPPROTO_UDP, u.VXLANPort), accept))
@@ -116,15 +121,15 @@ func (b *builder) confine(u *Underlay) {
 
 const onlyByUnderlay = " may leave only by the interfaces of the underlay"
 
-// otherPorts matches the packets that no rule of confine can drop.
-func (u *Underlay) otherPorts() []expr.Any {
-	match := nft.Not(nft.ToPort(u.VXLANPort))
+// ports returns the alternatives that match all packets that a rule of confine can drop.
+func (u *Underlay) ports() [][]expr.Any {
+	matches := [][]expr.Any{nft.ToPort(u.VXLANPort)}
 	for _, field := range []nft.Field{nft.DestinationPort(), sourcePort} {
 		for _, port := range []uint16{u.GossipPort, u.ControlPort} {
-			match = append(match, nft.Not(field.Is(nft.U16(port)...))...)
+			matches = append(matches, field.Is(nft.U16(port)...))
 		}
 	}
-	return match
+	return matches
 }
 
 // acceptByInterface accepts what leaves by the underlay. A limited interface belongs to it only for some destinations.
