@@ -43,6 +43,7 @@ func (w *worker) intake(l *fq.Lane, r batchReader) error {
 	for packets, bytes := 0, 0; packets < aheadPackets && bytes < aheadBytes; {
 		queueing := w.trigger.On(now) && w.queue.HasRoom(l)
 		if !queueing && !l.Empty() { // the queued packets go first
+			w.unread = true
 			break
 		}
 		b, err := r.read()

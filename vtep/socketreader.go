@@ -104,7 +104,7 @@ func (in *socketReader) forward(packets int) {
 		in.replayedKey(&in.ingress.ReplayedKeys[i])
 	}
 	in.deliver()
-	in.findInteractive()
+	in.w.findRequests(in.ingress.Deliveries, env.now())
 	env.fast.Arrived(buffers, in.epoch)
 	in.noteEpoch()
 }
@@ -132,21 +132,6 @@ func (in *socketReader) deliver() {
 			// On other networks, programs with small buffers get their datagrams by the fast path.
 			if d.Net.Sealed && d.Items[j].Offload.GSOType == header.GSOUDPL4 {
 				readers.Delivered(d.Items[j].Frames)
-			}
-		}
-	}
-}
-
-// findInteractive looks for interactive flows among the deliveries of the last batch.
-func (in *socketReader) findInteractive() {
-	w, now := in.w, in.w.env.now()
-	if !w.trigger.Watching(now) {
-		return
-	}
-	for _, d := range in.ingress.Deliveries {
-		for i := range d.Items {
-			if flow, data := d.Items[i].Flow(); data && w.trigger.Delivered(now, flow, d.Items[i].Frames, d.Items[i].Bytes) {
-				w.throttle.Interactive(now)
 			}
 		}
 	}

@@ -84,6 +84,7 @@ func (o *tapReader) read() (b batch, err error) {
 	for i := range w.frames[:k] {
 		b.add(len(w.frames[i].Buf))
 	}
+	w.findReply(w.frames[:k])
 	_, can := o.queue.(tap.SingleReader)
 	o.large, b.cut = can && !fq.IsSmall(b.bytes/k), o.single
 	return b, nil

@@ -76,6 +76,7 @@ type worker struct {
 	large    int  // those in large packets
 	read     int  // frames or receive buffers forwarded in this round
 	full     bool // a lane had a full batch of large packets in this round
+	unread   bool // a ready lane was not read in this round
 	bulk     int  // polling threshold; see the constant bulk
 	pace     sched.Pace
 	throttle *throttle.Throttle // nil = off
@@ -209,10 +210,15 @@ func (w *worker) wait() (ready []int, woken bool, err error) {
 		return w.set.Wait(w.moved >= w.bulk && w.env.now() >= w.throttle.ActiveUntil())
 	}
 	hold := w.throttle.Hold(w.env.now())
-	ready, woken, err = w.set.WaitFor(hold)
-	if hold > 0 {
-		w.throttle.Waited(w.env.now())
+	if hold == 0 {
+		return w.set.WaitFor(0)
 	}
+	if w.unread { // that lane would end a wait at once, and the worker would keep its core
+		w.throttle.Doze(hold)
+		hold = 0
+	}
+	ready, woken, err = w.set.WaitFor(hold)
+	w.throttle.Waited(w.env.now())
 	return ready, woken, err
 }
 
@@ -245,7 +251,7 @@ func (w *worker) raisePriority() bool {
 
 // round reads from each ready descriptor, and then forwards one quantum of the queued packets.
 func (w *worker) round(ready []int) error {
-	w.moved, w.large, w.read, w.full = 0, 0, 0, false
+	w.moved, w.large, w.read, w.full, w.unread = 0, 0, 0, false, false
 	defer w.sendCollected()
 	for _, fd := range ready {
 		if s := w.sources[fd]; s != nil { // otherwise removed by a pending function

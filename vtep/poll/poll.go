@@ -86,7 +86,7 @@ func (s *Set) Wait(bulk bool) (ready []int, woken bool, err error) {
 	return s.result(n, errno)
 }
 
-// WaitFor is Wait for a caller that has other work. It blocks for at most limit, which is below a millisecond and may be 0.
+// WaitFor is Wait for a caller that has other work. It blocks for at most limit, which is from 0 to a few milliseconds.
 func (s *Set) WaitFor(limit time.Duration) (ready []int, woken bool, err error) {
 	if limit > 0 { // epoll_pwait counts in milliseconds, and epoll_pwait2 needs Linux 5.11
 		fd, timeout := unix.PollFd{Fd: int32(s.epoll), Events: unix.POLLIN}, unix.NsecToTimespec(int64(limit))

@@ -133,10 +133,10 @@ func (s *Scheduler) activate(c *Class) {
 	}
 }
 
-// ServeSparse forwards the packets of sparse flows, until their cost reaches one Quantum.
+// ServeSparse forwards the packets of sparse flows, up to the cost of one Quantum.
 func (s *Scheduler) ServeSparse(now int64) { s.serve(sparse, now) }
 
-// ServeBulk forwards other packets, until their cost reaches one Quantum.
+// ServeBulk forwards other packets up to the cost of one Quantum, and at least one.
 func (s *Scheduler) ServeBulk(now int64) { s.serve(bulk, now) }
 
 // Flush forwards all packets.
@@ -155,13 +155,16 @@ func (s *Scheduler) serve(kind int, now int64) {
 		c := b.class
 		f := c.ring.first(b.kind)
 		p := f.head
+		cost := packetCost + p.length
+		if cost > left && left < Quantum { // a request would wait for two large packets
+			break
+		}
 		if len(batch) == maxBatch || len(batch) > 0 && p.lane != batch[0].lane {
 			batch = s.forward(batch)
 		}
 		f.head = p.next
 		congested := !s.NoSignals && f.congested(now, p)
 		p.Frame.Congested, p.Datagram.Congested = congested, congested
-		cost := packetCost + p.length
 		c.ring.charge(b.kind, cost, f.head == nil)
 		b.active = c.ring.lists[b.kind].len > 0
 		s.ring.charge(kind, cost, !b.active)

@@ -78,6 +78,16 @@ func TestSparseFlowsGoFirst(t *testing.T) {
 	}
 }
 
+func TestTurnHasOneLargePacket(t *testing.T) {
+	for _, size := range []int{Quantum * 3 / 4, large} {
+		b := newBed()
+		b.add(b.lane(new(Class)), 1, size, 3)
+		if got := b.round(); len(got) != 1 {
+			t.Errorf("a round served %d packets of %d bytes, want 1", len(got), size)
+		}
+	}
+}
+
 // Classes get equal shares however many flows they have, and so do the flows of a class. Sparse flows starve nobody.
 func TestShares(t *testing.T) {
 	b := newBed()

@@ -15,7 +15,7 @@ type osThread struct{ usage unix.Rusage }
 // LockThread locks the calling goroutine to its thread, which exits with it, and returns the thread.
 func LockThread() (Thread, error) {
 	runtime.LockOSThread()
-	// The default slack of 50 us is twice a pause.
+	// The default slack of 50 us would double a doze.
 	if err := unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(time.Microsecond), 0, 0, 0); err != nil {
 		runtime.UnlockOSThread()
 		return nil, fmt.Errorf("setting the timer slack of a thread: %w", err)
