@@ -27,7 +27,8 @@ func identityDir(dataDir string) string { return filepath.Join(dataDir, "identit
 // data directory that is lost or not mounted does not. The record of protections alone is no such trace, because an earlier release
 // leaves it behind. A kernel that cannot be read may have a trace.
 func hasLeft(cfg *config.Config) bool {
-	for _, path := range []string{filepath.Join(cfg.DataDir, "node.json"), filepath.Join(cfg.DataDir, "copy.pb"), identityDir(cfg.DataDir)} {
+	dir := cfg.DataDir
+	for _, path := range []string{filepath.Join(dir, "node.json"), filepath.Join(dir, "copy.pb"), identityDir(dir)} {
 		if _, err := os.Lstat(path); !os.IsNotExist(err) {
 			return false
 		}
