@@ -43,6 +43,15 @@ func (t *Table) Revision(id string) uint64 {
 	return t.file.revisions[id]
 }
 
+// Renumber sets the revision with which the next Save stores a changed record. It must be above the current one.
+func (t *Table) Renumber(id string, revision uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.file.copy != "" { // otherwise records have no revisions
+		t.file.revisions[id] = revision - 1
+	}
+}
+
 // Advance edits a record that was loaded with a lower revision, and reports whether it has. A record of release 0.4.0 or older has no
 // revision, and counts as the newer one.
 func (t *Table) Advance(id string, revision uint64, edit func(*Record)) bool {

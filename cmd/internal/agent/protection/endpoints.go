@@ -87,7 +87,9 @@ func (k *Keeper) NoteEndpoints(t *endpoint.Table) {
 		case r == nil && (recorded || withdraws(old, nil)):
 			withdrawn[old.ID] = Endpoint{Revision: endpoint.Deleted, Order: k.record.Revision, Labels: old.Identity.Labels}
 		case r != nil && r != old && withdraws(old, r):
-			withdrawn[old.ID] = k.endpointOf(r, t.Revision(r.ID)+1) // the next Save of the table counts the change
+			revision := NextRevision(t.Revision(r.ID))
+			t.Renumber(r.ID, revision)
+			withdrawn[old.ID] = k.endpointOf(r, revision)
 		}
 	}
 	if len(withdrawn) > 0 {

@@ -182,18 +182,50 @@ func TestFilesOfRelease050(t *testing.T) {
 	}
 }
 
+// A table that has gone back counts its changes again. A copy from before may have counted more of them.
+func TestWithdrawalAfterATableHasGoneBack(t *testing.T) {
+	cfg := newConfig(t)
+	file := filepath.Join(cfg.DataDir, "attachments.json")
+	k, table := bootWithTable(t, cfg, file)
+	publish := func(ports ...vtep.Published) {
+		data := endpoint.Data{ID: "web", Published: ports}
+		table.Put("web", &endpoint.Record{Data: data, State: endpoint.State{Registration: endpoint.Confirmed}})
+		k.NoteEndpoints(table)
+		k.Save()
+		must(t, table.Save())
+	}
+	ssh, web, dns := vtep.Published{Port: 22, ToPort: 22}, vtep.Published{Port: 80, ToPort: 80}, vtep.Published{Port: 53, ToPort: 53}
+	publish(ssh)
+	oldest := content(t, file)
+	publish(ssh, web)
+	publish(ssh, web, dns)
+	older := content(t, file)
+
+	must(t, os.WriteFile(file, oldest, 0o600))
+	k, table = bootWithTable(t, cfg, file)
+	publish()
+	must(t, os.WriteFile(file, older, 0o600))
+	_, table = bootWithTable(t, cfg, file)
+	if ports := table.Get("web").Published; len(ports) > 0 {
+		t.Errorf("the ports %v are open again", ports)
+	}
+}
+
+// bootWithTable starts like a daemon whose table has lost its copy.
+func bootWithTable(t *testing.T, cfg Config, file string) (*Keeper, *endpoint.Table) {
+	log := slog.New(slog.DiscardHandler)
+	table := endpoint.NewTable(file, t.TempDir()+"/copy", &endpoint.Host{}, health.New(log))
+	table.Load(false, 0, log)
+	k := Open(cfg)
+	k.Admit(self, allOpen().update())
+	k.CheckEndpoints(table)
+	return k, table
+}
+
 func TestOlderEndpointTable(t *testing.T) {
 	cfg := newConfig(t)
-	log := slog.New(slog.DiscardHandler)
 	file := filepath.Join(cfg.DataDir, "attachments.json")
-	boot := func() (*Keeper, *endpoint.Table) {
-		table := endpoint.NewTable(file, t.TempDir()+"/copy", &endpoint.Host{}, health.New(log))
-		table.Load(false, 0, log)
-		k := Open(cfg)
-		k.Admit(self, allOpen().update())
-		k.CheckEndpoints(table)
-		return k, table
-	}
+	boot := func() (*Keeper, *endpoint.Table) { return bootWithTable(t, cfg, file) }
 	k, table := boot()
 	save := func() {
 		k.NoteEndpoints(table)

@@ -28,7 +28,7 @@ type store struct {
 // revised is a record in a file.
 type revised struct {
 	record
-	// Revision counts the changes. An earlier release writes none, and does not update the copy.
+	// Revision grows with each change. An earlier release writes none, and does not update the copy.
 	Revision uint64 `json:"revision,omitempty"`
 }
 
@@ -119,7 +119,7 @@ func (s *store) save(r *record) error {
 		return err
 	}
 	if changed {
-		s.revision++
+		s.revision = protection.NextRevision(s.revision)
 	}
 	b, _ := json.MarshalIndent(revised{*r, s.revision}, "", "  ") // as in encode
 	s.copy.SetUnderlay(bytes.Clone(b))
