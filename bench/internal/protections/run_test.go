@@ -42,10 +42,21 @@ func run(r releases, h history) (res result) {
 			return result{err: leak, steps: min(i+1, len(h))}
 		}
 		if err != nil {
+			b.noteFindings()
 			return result{err: fmt.Errorf("%s: %w", b.during, err), steps: min(i+1, len(h))}
 		}
 	}
 	return result{steps: len(h)}
+}
+
+// noteFindings adds what the running daemons report to the journal.
+func (b *bed) noteFindings() {
+	for _, n := range b.nodes[:stolen] {
+		if n.daemon != nil {
+			_, _ = b.ctl(n, "doctor") // it exits with 1 if it finds anything
+			_, _ = b.ctl(n, "policy list")
+		}
+	}
 }
 
 // publish lets the model judge the traffic from now on. It precedes an action that may open something, and follows one that closes.
