@@ -70,7 +70,7 @@ func (b *bed) set(s step) error {
 	if !m.hosts[at].healthy() || s.subject.needsManager() && !m.takesCommands() {
 		return nil
 	}
-	known := m.stored[s.subject] == m.ceiling[s.subject] && !m.rolledBack && !m.hosts[at].lostTable
+	known := m.stored[s.subject] == m.ceiling[s.subject] && !m.mayHold() && !m.hosts[at].lostTable
 	mustSucceed := known && m.stored[s.subject] != s.level && m.calm() && !m.hosts[at].full && s.killAfter == 0
 	tightens := s.level > m.ceiling[s.subject]
 	m.request(s.subject, s.level)

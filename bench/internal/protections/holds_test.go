@@ -11,9 +11,9 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// held returns the subjects that doctor reports as held against the manager's state. Only a rollback excuses that.
+// held returns the subjects that doctor reports as held against the manager's state. Only model.mayHold excuses that.
 func (b *bed) held() ([]subject, error) {
-	if !b.model.rolledBack {
+	if !b.model.mayHold() {
 		return nil, nil
 	}
 	var held []subject
@@ -77,7 +77,7 @@ func (b *bed) endHolds() error {
 
 // awaitSameHistory waits until both hosts have the manager's state, and so know what they hold against it.
 func (b *bed) awaitSameHistory() error {
-	if !b.model.rolledBack {
+	if !b.model.mayHold() {
 		return nil
 	}
 	return errors.Join(b.awaitCaughtUp(manager), b.awaitCaughtUp(worker))

@@ -16,6 +16,7 @@ type model struct {
 	// ceiling is the highest level that a healthy cluster may enforce, and highest is the highest that it ever had.
 	ceiling, highest levels
 	rolledBack       bool // the manager's log has gone back
+	restoredByOld    bool // the previous release has restored a backup
 	// unnamedGap has what overlayctl has said instead, if the policy of db allows `hosts` and it has named no gap for that.
 	unnamedGap string
 	snapshots  []snapshot
@@ -150,6 +151,10 @@ func (m *model) behind(h host) (list []subject) {
 	return list
 }
 
+// mayHold reports whether a host may hold a protection against the manager's state. The previous release does not announce a restore,
+// so a host that crashes during one can take it for a rollback.
+func (m *model) mayHold() bool { return m.rolledBack || m.restoredByOld }
+
 func (m *model) backup() { m.backups = append(m.backups, backup{m.stored, m.ceiling}) }
 
 // restored returns the subjects that a restore sets. Only the previous release undoes a removal or a rotation.
@@ -164,6 +169,7 @@ func (m *model) restored() (list []subject) {
 
 // requestRestore is called before `restore`. It returns the subjects that certainly get wider.
 func (m *model) requestRestore(b backup) (opened []subject) {
+	m.restoredByOld = m.restoredByOld || m.hosts[manager].old
 	m.reviveLabel(b.stored)
 	for _, s := range m.restored() {
 		if b.ceiling[s] < m.stored[s] {
