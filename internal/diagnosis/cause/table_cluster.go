@@ -76,7 +76,7 @@ var _ = register([]Entry{
 	{
 		ID: ClusterPolicyHeldRolledBack,
 		Problem: "a policy isolated {container} on network {network}, and the managers have gone back to a state without that " +
-			"policy[policy: , or with another version of policy {policy}]",
+			"policy[policy:, or with another version of policy {policy}]",
 		Effect: "it stays closed, except to the connections that both states allow",
 		Fix:    "run `overlayctl policy apply` with its file again; to open the container, remove the policy afterwards",
 	},
