@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/vtep/link/linktest"
@@ -18,7 +19,8 @@ func TestFloodLeavesOtherFlowsAlone(t *testing.T) {
 	const least = flows * 3 / 4 // that lose nothing: one lane of 16 has the flood; of two lanes for two workers, one would
 	p := newPair(t)
 	hosts := p.startBoth(t, "IPv4")
-	p.exchange(t, overlay, 1000) // addresses are resolved
+	p.exchange(t, overlay, 1000)
+	p.pinNeighbor(t)
 	for still, flood := range []int{3 * queueLength, 300000} {
 		p.enter(t, 1)
 		sink, quiet := udpAt(t, overlay(1)), udpAt(t, overlay(1))
@@ -66,6 +68,18 @@ func TestFloodLeavesOtherFlowsAlone(t *testing.T) {
 			t.Errorf("host %d stood still: of %d flows beside a flood only %d lost nothing: %v", still, flows, whole, came)
 		}
 	}
+}
+
+// pinNeighbor gives host 0 a permanent entry for host 1. A paused host answers no ARP request, and the kernel keeps only 256 small
+// datagrams for an unresolved address.
+func (p *pair) pinNeighbor(t *testing.T) {
+	t.Helper()
+	p.enter(t, 1)
+	mac := linktest.Device(t, "blue0").Attrs().HardwareAddr
+	p.enter(t, 0)
+	linktest.Must(t, netlink.NeighSet(&netlink.Neigh{
+		LinkIndex: linktest.Device(t, "blue0").Attrs().Index, State: netlink.NUD_PERMANENT, IP: overlay(1).AsSlice(), HardwareAddr: mac,
+	}))
 }
 
 // idle waits until the host has drained its TAP.
