@@ -114,6 +114,8 @@ func TestProtect(t *testing.T) {
 	for _, h := range []*host{h2, h3} {
 		h.sh("overlayctl docker protect")
 	}
+	h2.sh("docker network create -o com.docker.network.bridge.name=mail0 mail")
+	h2.until("nft list table inet overlayd-host | grep 'iifname \"mail0\".*maxseg'")
 	if !largeDatagram(h2, h1, linktest.Patience) {
 		t.Error("a large datagram is lost")
 	}

@@ -125,6 +125,11 @@ const GatewayBridge = "docker_gwbridge"
 // BridgeOption is the option that names the device of a bridge network.
 const BridgeOption = "com.docker.network.bridge.name"
 
+// Bridge returns the device of a bridge network.
+func (n *Network) Bridge() string {
+	return cmp.Or(n.Options[BridgeOption], "br-"+n.ID[:min(12, len(n.ID))])
+}
+
 // Users returns the names of the containers that are configured for a network, stopped ones too. These refer to its ID, so they
 // cannot start once it is removed, even if another network gets its name.
 func (e Client) Users(ctx context.Context, n *Network) (names []string, err error) {

@@ -84,7 +84,7 @@ func (p *Networks) Remember(known []*statev1.Network, there []dockerapi.Network)
 			p.copies[n.ID] = origin
 		}
 		if n.Name == dockerapi.GatewayBridge {
-			p.bridge = cmp.Or(n.Options[dockerapi.BridgeOption], "br-"+n.ID[:min(12, len(n.ID))])
+			p.bridge = n.Bridge()
 		}
 	}
 }

@@ -11,9 +11,6 @@ import (
 	"github.com/overlayd/overlayd/internal/diagnosis/facts"
 )
 
-// bridges are the names that Docker gives to the bridges of a host.
-var bridges = []string{"docker_gwbridge", "docker0", "br-*"}
-
 // minIPv6 is the smallest MTU that IPv6 accepts for a route.
 const minIPv6 = 1280
 
@@ -21,7 +18,14 @@ const minIPv6 = 1280
 type state struct {
 	*facts.Snapshot
 	clamps  map[uint64]int // the size to which each overlay namespace clamps; 0 = none
-	bridges int            // the size to which the host's bridges clamp; 0 = none
+	bridges bridgeClamp
+	dockers []string // the devices of Docker's bridge networks; nil = unknown
+}
+
+// bridgeClamp is the clamp on the host's bridges.
+type bridgeClamp struct {
+	size    int // 0 = none
+	devices []string
 }
 
 // overlays returns the namespaces of Docker's overlay networks, which include the ingress network.
@@ -44,6 +48,8 @@ type change struct {
 	size  int           // of IP packets; 0 = remove the limit
 	route facts.Route   // in a container: the one to copy
 	stale []facts.Route // overlayd's routes that the change replaces
+
+	devices []string // on the host: the bridges
 }
 
 func (c change) String() string {
@@ -55,7 +61,7 @@ func (c change) String() string {
 	}
 	subject := c.in.Title()
 	if c.in.Role == facts.Host {
-		subject = "the bridges " + strings.Join(bridges, ", ")
+		subject = "the bridges " + strings.Join(c.devices, ", ")
 	}
 	if c.size == 0 {
 		return subject + ": delete the MSS clamp"
@@ -80,8 +86,9 @@ func plan(s *state, pathMTU int) (changes []change) {
 			routes = append(routes, planRoutes(i, size)...)
 		}
 	}
-	if s.bridges != pathMTU {
-		changes = append(changes, change{in: &s.Host, size: pathMTU})
+	devices := bridgePatterns(s.dockers, s.Host.Links)
+	if s.bridges.size != pathMTU || pathMTU > 0 && !slices.Equal(s.bridges.devices, devices) {
+		changes = append(changes, change{in: &s.Host, size: pathMTU, devices: devices})
 	}
 	return append(changes, routes...)
 }

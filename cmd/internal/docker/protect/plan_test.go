@@ -35,7 +35,11 @@ func swarmHost(routes ...facts.Route) *state {
 func TestPlan(t *testing.T) {
 	protected := func(routes ...facts.Route) *state {
 		s := swarmHost(routes...)
-		s.clamps[2], s.bridges = 1400, 1450
+		s.clamps[2], s.bridges = 1400, bridgeClamp{1450, bridgePatterns(nil, nil)}
+		return s
+	}
+	withBridge := func(s *state) *state {
+		s.dockers = []string{"mail0"}
 		return s
 	}
 	with := func(s *state, edit func(*facts.Link)) *state {
@@ -50,6 +54,7 @@ func TestPlan(t *testing.T) {
 	}{
 		{"first", swarmHost(docker4), 1450, "shop 1400, 1450, web 1400"},
 		{"done", protected(own(docker4, 1400), docker4), 1450, ""},
+		{"new bridge", withBridge(protected(own(docker4, 1400), docker4)), 1450, "1450"},
 		{"new task", protected(docker4), 1450, "web 1400"},
 		{"no address yet", protected(), 1450, ""},
 		{"wide path", swarmHost(docker4), 1500, "1500"},
@@ -72,6 +77,25 @@ func TestPlan(t *testing.T) {
 		}
 		if strings.Join(got, ", ") != c.want {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		}
+	}
+}
+
+func TestBridgePatterns(t *testing.T) {
+	for _, c := range []struct {
+		dockers     []string
+		links, want string
+	}{
+		{nil, "br-lan br-1", "docker_gwbridge docker0 br-*"},
+		{[]string{"br-1", "docker0", "mail0"}, "br-1 docker0 mail0 virbr0", "docker_gwbridge docker0 br-* mail0"},
+		{[]string{"br-1", "mail0"}, "br-1 br-lan mail0", "docker_gwbridge docker0 br-1 mail0"},
+	} {
+		var links []facts.Link
+		for name := range strings.FieldsSeq(c.links) {
+			links = append(links, facts.Link{Name: name})
+		}
+		if got := strings.Join(bridgePatterns(c.dockers, links), " "); got != c.want {
+			t.Errorf("Docker has %v among %s: got %s, want %s", c.dockers, c.links, got, c.want)
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/diagnosis/facts"
@@ -38,7 +39,7 @@ var (
 // Config holds a Protector's dependencies.
 type Config struct {
 	File   string // of the setting
-	Engine string // Docker's socket, which gives the containers their names
+	Engine string // Docker's socket, which names the containers and the bridges
 	// Bridges clamps the MSS on the host's bridges, as hostnet.Host.LimitBridges does.
 	Bridges func(devices []string, pathMTU int) error
 	// Probed returns what the daemon's own probes have measured. It may be nil.
@@ -53,10 +54,11 @@ type Protector struct {
 	wake, probe, switched loop.Signal
 	size                  atomic.Int64 // see PathMTU
 
-	mu      sync.Mutex // held during a pass
-	setting *setting   // nil = off
-	bridges int        // the last size that Bridges has accepted
-	last    *state     // of the last pass
+	mu      sync.Mutex  // held during a pass
+	setting *setting    // nil = off
+	bridges bridgeClamp // the last one that Bridges has accepted
+	dockers []string    // see state
+	last    *state      // of the last pass
 	remotes []netip.Addr
 	uplinks string // the MTUs of the host's routes to other hosts
 	moved   bool   // uplinks has changed since the last measurement
@@ -108,6 +110,15 @@ func (p *Protector) Run(ctx context.Context) {
 		period, end := context.WithCancel(ctx)
 		if on {
 			running.Go(func() { p.measureOften(period) })
+			changed := loop.NewSignal()
+			running.Go(func() { p.followBridges(period, changed) })
+			running.Go(func() {
+				dockerapi.New(p.Engine).Follow(period, nil, func(e dockerapi.Event) {
+					if changesBridges(e) {
+						changed.Notify()
+					}
+				})
+			})
 			running.Go(func() { p.repeat(period) })
 		}
 		for ctx.Err() == nil && p.on() == on {
@@ -125,6 +136,7 @@ func (p *Protector) Run(ctx context.Context) {
 // A failure becomes a finding if a later pass fails too, because a container may just be stopping.
 func (p *Protector) repeat(ctx context.Context) {
 	defer p.health.Forget("pass")
+	p.refreshBridges(ctx) // otherwise the first pass would take a named bridge out of the last process's rules
 	watching, err := link.WatchLinked(p.Log, p.wake.Notify)
 	p.health.Set(failing, "watch", err)
 	if err == nil {
@@ -158,7 +170,7 @@ func (p *Protector) pass(ctx context.Context, docker string) (done []change, err
 	if p.setting != nil {
 		size, _ = p.setting.Measured.choose(p.setting.MTU)
 	}
-	s.bridges = p.bridges
+	s.bridges, s.dockers = p.bridges, p.dockers
 	var errs []error
 	if size > 0 {
 		errs = append(errs, s.hidden())
@@ -167,9 +179,9 @@ func (p *Protector) pass(ctx context.Context, docker string) (done []change, err
 		if c.in.Role != facts.Host {
 			err = c.apply()
 		} else {
-			err = p.Bridges(bridges, c.size)
+			err = p.Bridges(c.devices, c.size)
 			if err == nil {
-				p.bridges = c.size
+				p.bridges = bridgeClamp{c.size, c.devices}
 			}
 		}
 		if err == nil {

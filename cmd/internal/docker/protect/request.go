@@ -30,6 +30,7 @@ func (p *Protector) ProtectDocker(ctx context.Context, req *overlaydv1.ProtectDo
 		res.On = on
 		return res, nil
 	}
+	p.refreshBridges(ctx)
 	if err := p.change(ctx, next, res); err != nil {
 		return nil, err
 	}
@@ -72,8 +73,8 @@ func (p *Protector) change(ctx context.Context, next *setting, res *overlaydv1.P
 		more, err = p.pass(ctx, p.Engine)
 		done = append(done, more...)
 	}
-	if next == nil && limited == 0 { // an earlier process may have written the rules
-		err = errors.Join(err, p.Bridges(bridges, 0))
+	if next == nil && limited.size == 0 { // an earlier process may have written the rules
+		err = errors.Join(err, p.Bridges(nil, 0))
 	}
 	if err != nil {
 		return api.Errorf(api.Refused, "", "the setting is saved, but some changes failed: %w; "+
@@ -94,7 +95,7 @@ func Preview(ctx context.Context, engine string, req *overlaydv1.ProtectDockerRe
 // known is what only a daemon knows.
 type known struct {
 	measured measurement
-	bridges  int // the present size for the host's bridges
+	bridges  bridgeClamp
 	probed   map[netip.Addr]facts.Measured
 }
 
@@ -111,6 +112,7 @@ func preview(
 	}
 	res, size := new(overlaydv1.ProtectDockerResponse), 0
 	s.bridges = k.bridges
+	s.dockers, _ = askBridges(ctx, engine) // the changes name the bridges that they cover
 	if !req.Off {
 		if err := s.hidden(); err != nil {
 			return nil, nil, api.Errorf(api.Refused, "", "nothing was changed, because %w", err)
