@@ -130,6 +130,9 @@ func meshCheck(reports []*peerv1.Report) *overlaydv1.MeshCheck {
 		if r.MeshChecked {
 			check.Nodes = append(check.Nodes, r.Node)
 		}
+		if r.Paths != nil {
+			check.Paths = append(check.Paths, r.Paths)
+		}
 	}
 	return check
 }

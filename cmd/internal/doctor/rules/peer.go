@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/dataplane/probe"
 	"github.com/overlayd/overlayd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/internal/diagnosis/facts"
 	"github.com/overlayd/overlayd/vtep"
@@ -30,6 +32,26 @@ func peerSymptoms(s *facts.Snapshot, d *facts.Daemon, r *report) {
 		l.quality()
 		r.Symptoms = append(r.Symptoms, l.symptoms...)
 	}
+	if !s.Tested.IsZero() {
+		r.Paths = pathTest(s.Node, all)
+	}
+}
+
+// pathTest sorts the other nodes by the fate of the test packets that look most like a container's.
+func pathTest(node string, all []*link) *overlaydv1.PathTest {
+	out := &overlaydv1.PathTest{Node: node}
+	for _, l := range all {
+		tests := l.path.Tests
+		full := slices.IndexFunc(tests, func(r pathmtu.TestResult) bool { return r.Shape == probe.ShapeVXLAN && r.Full })
+		switch {
+		case l.node.Name == "" || len(tests) == 0:
+		case full >= 0 && tests[full].Back > 0:
+			out.Reached = append(out.Reached, l.node.Name)
+		case full >= 0 || tests[0].Back == 0: // large packets follow only if small ones came back
+			out.Lost = append(out.Lost, l.node.Name)
+		}
+	}
+	return out
 }
 
 // link is what this host knows of one peer. Each of its parts may be zero.

@@ -514,10 +514,11 @@ func (x *Attempts) GetLocal() bool {
 	return false
 }
 
-// MeshCheck says where the check mesh_filter has run. The firewall of any other node is unknown.
+// MeshCheck says what a migration can rely on.
 type MeshCheck struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Nodes         []string               `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"` // names
+	Nodes         []string               `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"` // names of those where the check mesh_filter has run; the firewall of any other node is unknown
+	Paths         []*PathTest            `protobuf:"bytes,2,rep,name=paths,proto3" json:"paths,omitempty"` // of the nodes that have answered; none before 0.6.0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -559,6 +560,74 @@ func (x *MeshCheck) GetNodes() []string {
 	return nil
 }
 
+func (x *MeshCheck) GetPaths() []*PathTest {
+	if x != nil {
+		return x.Paths
+	}
+	return nil
+}
+
+// PathTest says where the full-size VXLAN test packets of a node got to. The path to any other node is unknown.
+type PathTest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`       // name
+	Reached       []string               `protobuf:"bytes,2,rep,name=reached,proto3" json:"reached,omitempty"` // names of the nodes from which they came back
+	Lost          []string               `protobuf:"bytes,3,rep,name=lost,proto3" json:"lost,omitempty"`       // names of the nodes from which they did not
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PathTest) Reset() {
+	*x = PathTest{}
+	mi := &file_overlayd_v1_doctor_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PathTest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PathTest) ProtoMessage() {}
+
+func (x *PathTest) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_v1_doctor_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PathTest.ProtoReflect.Descriptor instead.
+func (*PathTest) Descriptor() ([]byte, []int) {
+	return file_overlayd_v1_doctor_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *PathTest) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *PathTest) GetReached() []string {
+	if x != nil {
+		return x.Reached
+	}
+	return nil
+}
+
+func (x *PathTest) GetLost() []string {
+	if x != nil {
+		return x.Lost
+	}
+	return nil
+}
+
 // Finding describes one problem.
 type Finding struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -585,7 +654,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_overlayd_v1_doctor_proto_msgTypes[7]
+	mi := &file_overlayd_v1_doctor_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -597,7 +666,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_doctor_proto_msgTypes[7]
+	mi := &file_overlayd_v1_doctor_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -610,7 +679,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_doctor_proto_rawDescGZIP(), []int{7}
+	return file_overlayd_v1_doctor_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Finding) GetWeight() string {
@@ -782,9 +851,14 @@ const file_overlayd_v1_doctor_proto_rawDesc = "" +
 	"\x05local\x18\v \x01(\bR\x05local\x1a;\n" +
 	"\rOutcomesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"!\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"N\n" +
 	"\tMeshCheck\x12\x14\n" +
-	"\x05nodes\x18\x01 \x03(\tR\x05nodes\"\xb1\x04\n" +
+	"\x05nodes\x18\x01 \x03(\tR\x05nodes\x12+\n" +
+	"\x05paths\x18\x02 \x03(\v2\x15.overlayd.v1.PathTestR\x05paths\"L\n" +
+	"\bPathTest\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
+	"\areached\x18\x02 \x03(\tR\areached\x12\x12\n" +
+	"\x04lost\x18\x03 \x03(\tR\x04lost\"\xb1\x04\n" +
 	"\aFinding\x12\x16\n" +
 	"\x06weight\x18\x01 \x01(\tR\x06weight\x12\x14\n" +
 	"\x05check\x18\x02 \x01(\tR\x05check\x12\x18\n" +
@@ -825,7 +899,7 @@ func file_overlayd_v1_doctor_proto_rawDescGZIP() []byte {
 	return file_overlayd_v1_doctor_proto_rawDescData
 }
 
-var file_overlayd_v1_doctor_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_overlayd_v1_doctor_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_overlayd_v1_doctor_proto_goTypes = []any{
 	(*GetSnapshotRequest)(nil),  // 0: overlayd.v1.GetSnapshotRequest
 	(*GetSnapshotResponse)(nil), // 1: overlayd.v1.GetSnapshotResponse
@@ -834,26 +908,28 @@ var file_overlayd_v1_doctor_proto_goTypes = []any{
 	(*Watch)(nil),               // 4: overlayd.v1.Watch
 	(*Attempts)(nil),            // 5: overlayd.v1.Attempts
 	(*MeshCheck)(nil),           // 6: overlayd.v1.MeshCheck
-	(*Finding)(nil),             // 7: overlayd.v1.Finding
-	nil,                         // 8: overlayd.v1.Attempts.OutcomesEntry
-	nil,                         // 9: overlayd.v1.Finding.ArgumentsEntry
+	(*PathTest)(nil),            // 7: overlayd.v1.PathTest
+	(*Finding)(nil),             // 8: overlayd.v1.Finding
+	nil,                         // 9: overlayd.v1.Attempts.OutcomesEntry
+	nil,                         // 10: overlayd.v1.Finding.ArgumentsEntry
 }
 var file_overlayd_v1_doctor_proto_depIdxs = []int32{
-	7, // 0: overlayd.v1.DiagnoseResponse.findings:type_name -> overlayd.v1.Finding
-	6, // 1: overlayd.v1.DiagnoseResponse.mesh:type_name -> overlayd.v1.MeshCheck
-	4, // 2: overlayd.v1.DiagnoseResponse.watch:type_name -> overlayd.v1.Watch
-	5, // 3: overlayd.v1.DiagnoseResponse.attempts:type_name -> overlayd.v1.Attempts
-	8, // 4: overlayd.v1.Attempts.outcomes:type_name -> overlayd.v1.Attempts.OutcomesEntry
-	9, // 5: overlayd.v1.Finding.arguments:type_name -> overlayd.v1.Finding.ArgumentsEntry
-	2, // 6: overlayd.v1.DoctorService.Diagnose:input_type -> overlayd.v1.DiagnoseRequest
-	0, // 7: overlayd.v1.DoctorService.GetSnapshot:input_type -> overlayd.v1.GetSnapshotRequest
-	3, // 8: overlayd.v1.DoctorService.Diagnose:output_type -> overlayd.v1.DiagnoseResponse
-	1, // 9: overlayd.v1.DoctorService.GetSnapshot:output_type -> overlayd.v1.GetSnapshotResponse
-	8, // [8:10] is the sub-list for method output_type
-	6, // [6:8] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	8,  // 0: overlayd.v1.DiagnoseResponse.findings:type_name -> overlayd.v1.Finding
+	6,  // 1: overlayd.v1.DiagnoseResponse.mesh:type_name -> overlayd.v1.MeshCheck
+	4,  // 2: overlayd.v1.DiagnoseResponse.watch:type_name -> overlayd.v1.Watch
+	5,  // 3: overlayd.v1.DiagnoseResponse.attempts:type_name -> overlayd.v1.Attempts
+	9,  // 4: overlayd.v1.Attempts.outcomes:type_name -> overlayd.v1.Attempts.OutcomesEntry
+	7,  // 5: overlayd.v1.MeshCheck.paths:type_name -> overlayd.v1.PathTest
+	10, // 6: overlayd.v1.Finding.arguments:type_name -> overlayd.v1.Finding.ArgumentsEntry
+	2,  // 7: overlayd.v1.DoctorService.Diagnose:input_type -> overlayd.v1.DiagnoseRequest
+	0,  // 8: overlayd.v1.DoctorService.GetSnapshot:input_type -> overlayd.v1.GetSnapshotRequest
+	3,  // 9: overlayd.v1.DoctorService.Diagnose:output_type -> overlayd.v1.DiagnoseResponse
+	1,  // 10: overlayd.v1.DoctorService.GetSnapshot:output_type -> overlayd.v1.GetSnapshotResponse
+	9,  // [9:11] is the sub-list for method output_type
+	7,  // [7:9] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_overlayd_v1_doctor_proto_init() }
@@ -861,14 +937,14 @@ func file_overlayd_v1_doctor_proto_init() {
 	if File_overlayd_v1_doctor_proto != nil {
 		return
 	}
-	file_overlayd_v1_doctor_proto_msgTypes[7].OneofWrappers = []any{}
+	file_overlayd_v1_doctor_proto_msgTypes[8].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_overlayd_v1_doctor_proto_rawDesc), len(file_overlayd_v1_doctor_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   10,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

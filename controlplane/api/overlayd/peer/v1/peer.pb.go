@@ -472,6 +472,7 @@ type Report struct {
 	MeshChecked   bool                   `protobuf:"varint,6,opt,name=mesh_checked,json=meshChecked,proto3" json:"mesh_checked,omitempty"` // see overlayd.v1.MeshCheck
 	Watch         *v11.Watch             `protobuf:"bytes,7,opt,name=watch,proto3" json:"watch,omitempty"`
 	Attempts      []*v11.Attempts        `protobuf:"bytes,8,rep,name=attempts,proto3" json:"attempts,omitempty"`
+	Paths         *v11.PathTest          `protobuf:"bytes,9,opt,name=paths,proto3" json:"paths,omitempty"` // absent without a test
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -558,6 +559,13 @@ func (x *Report) GetWatch() *v11.Watch {
 func (x *Report) GetAttempts() []*v11.Attempts {
 	if x != nil {
 		return x.Attempts
+	}
+	return nil
+}
+
+func (x *Report) GetPaths() *v11.PathTest {
+	if x != nil {
+		return x.Paths
 	}
 	return nil
 }
@@ -1554,7 +1562,7 @@ const file_overlayd_peer_v1_peer_proto_rawDesc = "" +
 	"\bwatch_ms\x18\x04 \x01(\rR\awatchMs\"v\n" +
 	"\x10DiagnoseResponse\x120\n" +
 	"\bfindings\x18\x01 \x03(\v2\x14.overlayd.v1.FindingR\bfindings\x120\n" +
-	"\x06report\x18\x02 \x01(\v2\x18.overlayd.peer.v1.ReportR\x06report\"\xb3\x02\n" +
+	"\x06report\x18\x02 \x01(\v2\x18.overlayd.peer.v1.ReportR\x06report\"\xe0\x02\n" +
 	"\x06Report\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x120\n" +
 	"\bfindings\x18\x02 \x03(\v2\x14.overlayd.v1.FindingR\bfindings\x125\n" +
@@ -1563,7 +1571,8 @@ const file_overlayd_peer_v1_peer_proto_rawDesc = "" +
 	"\x05notes\x18\x05 \x03(\tR\x05notes\x12!\n" +
 	"\fmesh_checked\x18\x06 \x01(\bR\vmeshChecked\x12(\n" +
 	"\x05watch\x18\a \x01(\v2\x12.overlayd.v1.WatchR\x05watch\x121\n" +
-	"\battempts\x18\b \x03(\v2\x15.overlayd.v1.AttemptsR\battempts\"\x91\x01\n" +
+	"\battempts\x18\b \x03(\v2\x15.overlayd.v1.AttemptsR\battempts\x12+\n" +
+	"\x05paths\x18\t \x01(\v2\x15.overlayd.v1.PathTestR\x05paths\"\x91\x01\n" +
 	"\aSymptom\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\tR\x04peer\x12\x18\n" +
@@ -1680,9 +1689,10 @@ var file_overlayd_peer_v1_peer_proto_goTypes = []any{
 	(*v11.Finding)(nil),         // 27: overlayd.v1.Finding
 	(*v11.Watch)(nil),           // 28: overlayd.v1.Watch
 	(*v11.Attempts)(nil),        // 29: overlayd.v1.Attempts
-	(*v1.Command)(nil),          // 30: overlayd.state.v1.Command
-	(*v1.Result)(nil),           // 31: overlayd.state.v1.Result
-	(*v1.Batch)(nil),            // 32: overlayd.state.v1.Batch
+	(*v11.PathTest)(nil),        // 30: overlayd.v1.PathTest
+	(*v1.Command)(nil),          // 31: overlayd.state.v1.Command
+	(*v1.Result)(nil),           // 32: overlayd.state.v1.Result
+	(*v1.Batch)(nil),            // 33: overlayd.state.v1.Batch
 }
 var file_overlayd_peer_v1_peer_proto_depIdxs = []int32{
 	26, // 0: overlayd.peer.v1.JoinRequest.node:type_name -> overlayd.state.v1.Node
@@ -1694,40 +1704,41 @@ var file_overlayd_peer_v1_peer_proto_depIdxs = []int32{
 	8,  // 6: overlayd.peer.v1.Report.symptoms:type_name -> overlayd.peer.v1.Symptom
 	28, // 7: overlayd.peer.v1.Report.watch:type_name -> overlayd.v1.Watch
 	29, // 8: overlayd.peer.v1.Report.attempts:type_name -> overlayd.v1.Attempts
-	27, // 9: overlayd.peer.v1.Symptom.finding:type_name -> overlayd.v1.Finding
-	2,  // 10: overlayd.peer.v1.GetManagersResponse.managers:type_name -> overlayd.peer.v1.Manager
-	30, // 11: overlayd.peer.v1.ProposeRequest.command:type_name -> overlayd.state.v1.Command
-	31, // 12: overlayd.peer.v1.ProposeResponse.result:type_name -> overlayd.state.v1.Result
-	32, // 13: overlayd.peer.v1.SyncResponse.batch:type_name -> overlayd.state.v1.Batch
-	2,  // 14: overlayd.peer.v1.GetKeysResponse.managers:type_name -> overlayd.peer.v1.Manager
-	23, // 15: overlayd.peer.v1.GetRaftResponse.servers:type_name -> overlayd.peer.v1.Server
-	0,  // 16: overlayd.peer.v1.JoinService.Join:input_type -> overlayd.peer.v1.JoinRequest
-	11, // 17: overlayd.peer.v1.PeerService.Propose:input_type -> overlayd.peer.v1.ProposeRequest
-	13, // 18: overlayd.peer.v1.PeerService.ReadIndex:input_type -> overlayd.peer.v1.ReadIndexRequest
-	15, // 19: overlayd.peer.v1.PeerService.Sync:input_type -> overlayd.peer.v1.SyncRequest
-	17, // 20: overlayd.peer.v1.PeerService.Renew:input_type -> overlayd.peer.v1.RenewRequest
-	19, // 21: overlayd.peer.v1.PeerService.GetKeys:input_type -> overlayd.peer.v1.GetKeysRequest
-	21, // 22: overlayd.peer.v1.PeerService.GetRaft:input_type -> overlayd.peer.v1.GetRaftRequest
-	24, // 23: overlayd.peer.v1.RulesService.GetRules:input_type -> overlayd.peer.v1.GetRulesRequest
-	9,  // 24: overlayd.peer.v1.RulesService.GetManagers:input_type -> overlayd.peer.v1.GetManagersRequest
-	5,  // 25: overlayd.peer.v1.RulesService.Diagnose:input_type -> overlayd.peer.v1.DiagnoseRequest
-	3,  // 26: overlayd.peer.v1.RulesService.Yield:input_type -> overlayd.peer.v1.YieldRequest
-	1,  // 27: overlayd.peer.v1.JoinService.Join:output_type -> overlayd.peer.v1.JoinResponse
-	12, // 28: overlayd.peer.v1.PeerService.Propose:output_type -> overlayd.peer.v1.ProposeResponse
-	14, // 29: overlayd.peer.v1.PeerService.ReadIndex:output_type -> overlayd.peer.v1.ReadIndexResponse
-	16, // 30: overlayd.peer.v1.PeerService.Sync:output_type -> overlayd.peer.v1.SyncResponse
-	18, // 31: overlayd.peer.v1.PeerService.Renew:output_type -> overlayd.peer.v1.RenewResponse
-	20, // 32: overlayd.peer.v1.PeerService.GetKeys:output_type -> overlayd.peer.v1.GetKeysResponse
-	22, // 33: overlayd.peer.v1.PeerService.GetRaft:output_type -> overlayd.peer.v1.GetRaftResponse
-	25, // 34: overlayd.peer.v1.RulesService.GetRules:output_type -> overlayd.peer.v1.GetRulesResponse
-	10, // 35: overlayd.peer.v1.RulesService.GetManagers:output_type -> overlayd.peer.v1.GetManagersResponse
-	6,  // 36: overlayd.peer.v1.RulesService.Diagnose:output_type -> overlayd.peer.v1.DiagnoseResponse
-	4,  // 37: overlayd.peer.v1.RulesService.Yield:output_type -> overlayd.peer.v1.YieldResponse
-	27, // [27:38] is the sub-list for method output_type
-	16, // [16:27] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	30, // 9: overlayd.peer.v1.Report.paths:type_name -> overlayd.v1.PathTest
+	27, // 10: overlayd.peer.v1.Symptom.finding:type_name -> overlayd.v1.Finding
+	2,  // 11: overlayd.peer.v1.GetManagersResponse.managers:type_name -> overlayd.peer.v1.Manager
+	31, // 12: overlayd.peer.v1.ProposeRequest.command:type_name -> overlayd.state.v1.Command
+	32, // 13: overlayd.peer.v1.ProposeResponse.result:type_name -> overlayd.state.v1.Result
+	33, // 14: overlayd.peer.v1.SyncResponse.batch:type_name -> overlayd.state.v1.Batch
+	2,  // 15: overlayd.peer.v1.GetKeysResponse.managers:type_name -> overlayd.peer.v1.Manager
+	23, // 16: overlayd.peer.v1.GetRaftResponse.servers:type_name -> overlayd.peer.v1.Server
+	0,  // 17: overlayd.peer.v1.JoinService.Join:input_type -> overlayd.peer.v1.JoinRequest
+	11, // 18: overlayd.peer.v1.PeerService.Propose:input_type -> overlayd.peer.v1.ProposeRequest
+	13, // 19: overlayd.peer.v1.PeerService.ReadIndex:input_type -> overlayd.peer.v1.ReadIndexRequest
+	15, // 20: overlayd.peer.v1.PeerService.Sync:input_type -> overlayd.peer.v1.SyncRequest
+	17, // 21: overlayd.peer.v1.PeerService.Renew:input_type -> overlayd.peer.v1.RenewRequest
+	19, // 22: overlayd.peer.v1.PeerService.GetKeys:input_type -> overlayd.peer.v1.GetKeysRequest
+	21, // 23: overlayd.peer.v1.PeerService.GetRaft:input_type -> overlayd.peer.v1.GetRaftRequest
+	24, // 24: overlayd.peer.v1.RulesService.GetRules:input_type -> overlayd.peer.v1.GetRulesRequest
+	9,  // 25: overlayd.peer.v1.RulesService.GetManagers:input_type -> overlayd.peer.v1.GetManagersRequest
+	5,  // 26: overlayd.peer.v1.RulesService.Diagnose:input_type -> overlayd.peer.v1.DiagnoseRequest
+	3,  // 27: overlayd.peer.v1.RulesService.Yield:input_type -> overlayd.peer.v1.YieldRequest
+	1,  // 28: overlayd.peer.v1.JoinService.Join:output_type -> overlayd.peer.v1.JoinResponse
+	12, // 29: overlayd.peer.v1.PeerService.Propose:output_type -> overlayd.peer.v1.ProposeResponse
+	14, // 30: overlayd.peer.v1.PeerService.ReadIndex:output_type -> overlayd.peer.v1.ReadIndexResponse
+	16, // 31: overlayd.peer.v1.PeerService.Sync:output_type -> overlayd.peer.v1.SyncResponse
+	18, // 32: overlayd.peer.v1.PeerService.Renew:output_type -> overlayd.peer.v1.RenewResponse
+	20, // 33: overlayd.peer.v1.PeerService.GetKeys:output_type -> overlayd.peer.v1.GetKeysResponse
+	22, // 34: overlayd.peer.v1.PeerService.GetRaft:output_type -> overlayd.peer.v1.GetRaftResponse
+	25, // 35: overlayd.peer.v1.RulesService.GetRules:output_type -> overlayd.peer.v1.GetRulesResponse
+	10, // 36: overlayd.peer.v1.RulesService.GetManagers:output_type -> overlayd.peer.v1.GetManagersResponse
+	6,  // 37: overlayd.peer.v1.RulesService.Diagnose:output_type -> overlayd.peer.v1.DiagnoseResponse
+	4,  // 38: overlayd.peer.v1.RulesService.Yield:output_type -> overlayd.peer.v1.YieldResponse
+	28, // [28:39] is the sub-list for method output_type
+	17, // [17:28] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_overlayd_peer_v1_peer_proto_init() }
