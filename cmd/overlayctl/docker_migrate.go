@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -36,27 +37,28 @@ func (a *app) dockerMigrateCommand() *cobra.Command {
 	m := &d.migration
 	cmd := &cobra.Command{
 		Use:   "migrate [NETWORK...]",
-		Short: "Move a Swarm's services from Docker's overlay to overlayd while they serve",
-		Long: `migrate creates a twin of each overlay network on overlayd. It attaches the
-services to the twins, checks that they answer there, and detaches them from
-the old networks. That takes two rolling updates. A proxy and a service with one
-replica need only one, where that keeps all peers connected. Without arguments,
-all overlay networks that are in use move.
+		Short: "Move a Swarm's services from Docker's overlay to overlayd",
+		Long: `With --in-place, migrate creates each overlay network again on overlayd, with
+its name, subnet, labels and options. It stops the services of one group of
+networks at a time, and gives them their specs back. No stack file changes.
+It undoes a group whose services do not come back.
 
-The plan lists what holds now, such as a database's node and the encryption of
-the routing mesh. migrate keeps each of these, or refuses until you have fixed
-the cause or named the change with --accept.
+Without that flag, each network gets a twin with another name and subnet. The
+services move there by one or two rolling updates, while they serve. The command
+then prints changes for your stack files. Do not deploy until you have made them.
+
+Without arguments, all overlay networks that are in use move. The plan lists
+what holds now, such as a database's node and the encryption of the routing
+mesh. migrate keeps each of these, or refuses until you have fixed the cause or
+named the change with --accept.
 
 Run it on a Swarm manager, after overlayctl docker setup on every node. It shows
-its plan and asks before it acts. At the end it prints the changes for your
-stack files. Do not deploy until you have made them.
-
-After an interruption, run it again on any manager. --rollback moves the
-services back, midway or afterwards.`,
-		Example: "  overlayctl docker migrate --dry-run\n  overlayctl docker migrate shop_default proxy\n" +
+its plan and asks before it acts. After an interruption, run it again on any
+manager. --rollback moves the services back, midway or afterwards.`,
+		Example: "  overlayctl docker migrate --in-place --dry-run\n  overlayctl docker migrate --in-place shop_default proxy\n" +
 			"  overlayctl docker migrate --rollback",
 		ValidArgsFunction: completeNothing(),
-		Args: func(_ *cobra.Command, args []string) (err error) {
+		Args: func(cmd *cobra.Command, args []string) (err error) {
 			if m.Parallel < 1 || m.Timeout <= 0 {
 				return errors.New("--parallel and --timeout must be greater than 0")
 			}
@@ -65,6 +67,9 @@ services back, midway or afterwards.`,
 					return err
 				}
 			}
+			if m.InPlace && (len(d.subnets) > 0 || cmd.Flags().Changed("parallel")) {
+				return errors.New("--subnet and --parallel apply only to twins: leave them out with --in-place")
+			}
 			m.Networks = args
 			m.Subnets, err = parseSubnets(d.subnets)
 			return err
@@ -72,6 +77,7 @@ services back, midway or afterwards.`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return d.run(cmd.Context()) },
 	}
 	f := cmd.Flags()
+	f.BoolVar(&m.InPlace, "in-place", false, "keep the networks' names and subnets, at the cost of one short outage")
 	f.BoolVar(&d.dryRun, "dry-run", false, "only show the plan and the changes for stack files")
 	f.BoolVarP(&d.yes, "yes", "y", false, "do not ask for confirmation")
 	f.BoolVar(&m.Rollback, "rollback", false, "move the services back to Docker's overlay")
@@ -103,7 +109,7 @@ func parseSubnets(flags []string) (map[string]netip.Prefix, error) {
 	return subnets, nil
 }
 
-func (d *dockerMigrate) run(ctx context.Context) error {
+func (d *dockerMigrate) run(ctx context.Context) (err error) {
 	m := &d.migration
 	m.Docker, m.Cluster = dockerapi.Waking(d.engine), api.NewClient(d.socket)
 	defer m.Cluster.Close()
@@ -112,11 +118,11 @@ func (d *dockerMigrate) run(ctx context.Context) error {
 		d.text = d.stderr
 	}
 	if !d.dryRun { // before the plan, which would blame the services that another run is updating
-		locked, release, err := m.Lock(ctx)
-		if err != nil {
-			return err
+		locked, release, errLock := m.Lock(ctx)
+		if errLock != nil {
+			return errLock
 		}
-		defer release()
+		defer func() { err = errors.Join(err, release()) }()
 		ctx = locked
 	}
 	plan, err := m.Plan(ctx)
@@ -124,6 +130,9 @@ func (d *dockerMigrate) run(ctx context.Context) error {
 		return err
 	}
 	completed, err := d.carryOut(ctx, plan)
+	if completed && plan.Resumes() {
+		plan, completed, err = d.carryOn(ctx, plan)
+	}
 	if d.output.data() {
 		result := struct {
 			*migrate.Plan
@@ -154,6 +163,9 @@ func (d *dockerMigrate) carryOut(ctx context.Context, plan *migrate.Plan) (compl
 	start := d.now()
 	d.migration.Report = func(text string) { d.say("%5.0f s  %s", d.now().Sub(start).Seconds(), printable.Line(text)) }
 	d.say("")
+	if plan.InPlace {
+		return d.moveInPlace(ctx, plan)
+	}
 	last, err := d.migration.Run(ctx, plan)
 	if errors.Is(context.Cause(ctx), migrate.ErrTakenOver) {
 		return false, context.Cause(ctx)
@@ -175,6 +187,43 @@ func (d *dockerMigrate) carryOut(ctx context.Context, plan *migrate.Plan) (compl
 	}
 	plan.Stacks = last.Stacks // with the services that came meanwhile
 	d.printEnd(last)
+	return true, nil
+}
+
+// carryOn plans and moves the groups that follow an unfinished one. It returns a plan with the groups of both.
+func (d *dockerMigrate) carryOn(ctx context.Context, resumed *migrate.Plan) (_ *migrate.Plan, completed bool, err error) {
+	plan, err := d.migration.Plan(ctx)
+	if err != nil {
+		return resumed, false, err
+	}
+	if len(plan.Steps)+len(plan.Refusals) == 0 {
+		d.printEndInPlace(resumed)
+		return resumed, true, nil
+	}
+	d.say("")
+	completed, err = d.carryOut(ctx, plan)
+	plan.Groups = slices.Concat(resumed.Groups, plan.Groups)
+	return plan, completed, err
+}
+
+func (d *dockerMigrate) moveInPlace(ctx context.Context, plan *migrate.Plan) (completed bool, err error) {
+	err = d.migration.RunInPlace(ctx, plan)
+	if errors.Is(context.Cause(ctx), migrate.ErrTakenOver) {
+		return false, context.Cause(ctx)
+	}
+	if errors.Is(err, migrate.ErrUnfinished) {
+		d.paragraphs("", "Services may be stopped now. Run `overlayctl docker migrate --in-place` to bring them to overlayd, "+
+			"or add --rollback to bring them to Docker's overlay.")
+	}
+	if err != nil && ctx.Err() != nil {
+		return false, errors.New("interrupted")
+	}
+	if err != nil {
+		return false, err
+	}
+	if !plan.Resumes() { // more groups may follow
+		d.printEndInPlace(plan)
+	}
 	return true, nil
 }
 

@@ -24,6 +24,9 @@ func (d *dockerMigrate) paragraphs(label string, texts ...string) {
 
 func (d *dockerMigrate) printPlan(p *migrate.Plan) {
 	switch {
+	case len(p.Steps) > 0 && p.InPlace:
+		d.printGroups(p)
+		d.printInvariants(p)
 	case len(p.Steps) > 0:
 		d.printNetworks(p)
 		d.printServices(p)
@@ -37,6 +40,57 @@ func (d *dockerMigrate) printPlan(p *migrate.Plan) {
 	}
 	d.paragraphs("Warning: ", p.Warnings...)
 	d.paragraphs("Problem: ", p.Refusals...)
+}
+
+func (d *dockerMigrate) printGroups(p *migrate.Plan) {
+	subnets := map[string]string{}
+	for _, n := range p.Networks {
+		subnets[n.From] = n.Subnet
+	}
+	target := "overlayd"
+	if p.Rollback {
+		target = "Docker's overlay"
+	}
+	var out strings.Builder
+	row := func(label string, items ...string) {
+		if len(items) > 0 {
+			fold(&out, fmt.Sprintf("  %-12s", label), strings.Repeat(" ", 14), strings.Join(items, ", "), d.width)
+		}
+	}
+	for i, g := range p.Groups {
+		fmt.Fprintf(&out, "Group %d moves to %s:\n", i+1, target)
+		var networks []string
+		for _, name := range g.Networks {
+			networks = append(networks, name+" ("+subnets[name]+")")
+		}
+		row("networks", networks...)
+		row("services", g.Services...)
+		row("containers", g.Containers...)
+		switch {
+		case g.Unfinished:
+			row("outage", "an earlier run has begun it")
+		case g.MaxOutage == 0:
+			row("outage", "no service runs")
+		default:
+			row("outage", fmt.Sprintf("about %d to %d s", g.MinOutage, g.MaxOutage))
+		}
+		out.WriteString("\n")
+	}
+	for _, s := range p.Steps {
+		if s.Action == migrate.Forget {
+			fold(&out, "", "", s.Name+" is not on overlayd any more, and will no longer count as moved.", d.width)
+		}
+	}
+	d.say("%s", strings.TrimRight(out.String(), "\n"))
+}
+
+func (d *dockerMigrate) printEndInPlace(p *migrate.Plan) {
+	if p.Rollback {
+		d.say("\nThe services are back on Docker's overlay.")
+		return
+	}
+	d.paragraphs("", "The services run on overlayd, and their stack files deploy as they are. After `docker stack rm`, a file creates "+
+		"Docker's overlay again, unless its networks have `driver: overlayd:swarm`.")
 }
 
 func (d *dockerMigrate) printNetworks(p *migrate.Plan) {

@@ -56,7 +56,16 @@ func TestUnusualSwarm(t *testing.T) {
 	h1.sh("echo y | docker network rm ingress")
 	s.docker("network create -d overlay --ingress --opt encrypted ingress")
 	s.docker("service update -d --endpoint-mode vip --publish-add 8080:80 web")
+	s.docker("node update --availability pause h1") // afterwards h1 has fewer tasks, so the Swarm would give it the next one
+	s.docker(create + "--name db --mount src=data,dst=/data --stop-signal KILL shop busybox sleep 1d")
+	h1.until("docker service ps db | grep h2")
+	s.docker("node update --availability active h1")
 	s.converged()
+	s.awaitPlan()
+	const closed = "INPUT -i private -p udp --dport 4789 -j DROP"
+	h2.sh("iptables -I " + closed)
+	s.migration(h1, "--yes", "1", "packets are lost between h1 and h2")
+	h2.sh("iptables -D " + closed)
 	s.awaitPlan()
 	const rule = "DOCKER-USER -i eth0 -o docker_gwbridge -p tcp --dport 8080 -j DROP"
 	h2.sh("iptables -I " + rule)
@@ -78,6 +87,11 @@ func TestUnusualSwarm(t *testing.T) {
 		}
 	}
 	h1.sh("! docker config ls | grep overlayd-migration")
+	h1.sh("docker node inspect -f '{{.Spec.Availability}} {{.Spec.Labels}}' h1 | grep -Fx 'active map[]'")
+	h1.sh("! docker inspect $(docker service ps -q db) | grep node.id")
+	if got := s.placesOf("db"); got != "db.1@h2" {
+		t.Errorf("the task with the volume is %s", got)
+	}
 	h1.sh("overlayctl network ls --format '{{.Name}} {{.Encrypted}}' | grep 'swarm-ingress true'")
 	h1.until(get, "web/large")
 	hosttest.Await(t, "the routing mesh", func() error { _, err := fetch(h1, 8080, "/large"); return err })

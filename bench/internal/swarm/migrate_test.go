@@ -41,6 +41,12 @@ func (s shop) specs() string {
 	return s.docker("service inspect -f '{{json .Spec}}' $(docker service ls -q) | sort")
 }
 
+// namedSpecs is specs with the names of the networks in place of their IDs.
+func (s shop) namedSpecs() string {
+	const names = "docker network ls --no-trunc --filter scope=swarm --format 's/{{.ID}}/{{.Name}}/g'"
+	return s.docker(`service inspect -f '{{json .Spec}}' $(docker service ls -q) | sed "$(%s)" | sort`, names)
+}
+
 // redeployChangesNothing deploys the stacks with the changes that the command prints.
 func (s shop) redeployChangesNothing(networks string) {
 	s.t.Helper()
@@ -92,7 +98,7 @@ func TestMigrate(t *testing.T) {
 	s.converged()
 	original := s.specs()
 	s.awaitPlan()
-	s.migration(h, "edge", "1", "only replica: shop_web", "pass --yes")
+	s.migration(h, "edge", "1", "only replica: shop_web", "--in-place", "pass --yes")
 	s.isAsBefore(original)
 
 	s.killAt(h, "edge", "Attaching shop_web")

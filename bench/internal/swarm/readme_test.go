@@ -5,7 +5,6 @@ package swarm
 import (
 	"fmt"
 	"regexp"
-	"strings"
 	"testing"
 
 	"github.com/overlayd/overlayd/bench/internal/hosttest"
@@ -54,26 +53,9 @@ volumes:
   data: {}
 `
 
-// tasksOf returns the IDs of all tasks that a service has had, and their nodes.
-func (s shop) tasksOf(service string) []string {
-	return strings.Fields(s.docker("service ps --format '{{.ID}}@{{.Node}}' %s", service))
-}
-
-// restartsOnce requires that a change gives the proxy and the database one new task each on h1, and the job none.
-func (s shop) restartsOnce(change func()) {
-	s.t.Helper()
-	added := map[string]int{"site_proxy": 1, "site_db": 1, "site_seed": 0}
-	before := map[string]int{}
-	for name := range added {
-		before[name] = len(s.tasksOf(name))
-	}
-	change()
-	for name, want := range added {
-		tasks := s.tasksOf(name)
-		if len(tasks) != before[name]+want || want > 0 && !strings.HasSuffix(tasks[0], "@h1") {
-			s.t.Errorf("%s had %d tasks, and has %v", name, before[name], tasks)
-		}
-	}
+// placesOf returns the nodes of the running tasks of some services.
+func (s shop) placesOf(services string) string {
+	return s.docker("service ps --filter desired-state=running --format '{{.Name}}@{{.Node}}' %s | sort", services)
 }
 
 // avoidHairpin runs the rules that doctor prints, in its order.
@@ -111,7 +93,6 @@ func TestReadmeSteps(t *testing.T) {
 	if hosttest.Emulated() {
 		s.write("site.yaml", fmt.Sprintf(siteFile, "vip", "ingress"))
 	}
-	s.docker("swarm update --task-history-limit 20")
 	s.deployStack("site")
 	h1.until("docker service ps site_seed | grep Complete")
 	s.converged()
@@ -155,26 +136,31 @@ func TestReadmeSteps(t *testing.T) {
 	// h1 has more tasks, so the Swarm would give the database to h2.
 	s.docker("service update -d --constraint-rm 'node.hostname == h1' site_db")
 	s.converged()
-	original := s.specs()
-	s.restartsOnce(func() {
-		s.underLoad("migrate", func() {
-			s.migration(h1, "--yes", "0", "Kept: site_db has the volume site_data on h1", "The job site_seed stays", "Compared with the start")
-			serves("/large")
-		})
+	original, places := s.namedSpecs(), s.placesOf("site_proxy site_db")
+	isAsBefore := func() {
+		t.Helper()
+		if specs, now := s.namedSpecs(), s.placesOf("site_proxy site_db"); specs != original || now != places {
+			t.Fatalf("the specs and tasks were\n%s\n%s\nand are\n%s\n%s", original, places, specs, now)
+		}
+	}
+	s.migration(h1, "--in-place --yes", "1", "pass --rerun-jobs")
+	s.underLoad("migrate --in-place", func() {
+		s.migration(h1, "--in-place --yes --rerun-jobs", "0", "Kept: site_db has the volume site_data on h1", "Compared with the start")
+		serves("/large")
 	})
+	isAsBefore()
 	h1.sh("overlayctl policy list | grep site_db")
 	if lost := s.requesting([]string{"/large"}, "on overlayd", func() { serves("/large") }); lost > 0 {
 		t.Errorf("%d requests have failed after the migration", lost)
 	}
 
-	s.migration(h1, "--yes --rollback", "1", "--accept policy:site_db")
-	s.restartsOnce(func() {
-		s.underLoad("migrate --rollback", func() {
-			s.migration(h1, "--yes --rollback --accept policy", "0")
-			serves("/large")
-		})
+	h1.until("docker service ps site_seed | grep Complete")
+	s.migration(h1, "--yes --rollback --rerun-jobs", "1", "--accept policy:site_db")
+	s.underLoad("migrate --rollback", func() {
+		s.migration(h1, "--yes --rollback --rerun-jobs --accept policy", "0")
+		serves("/large")
 	})
-	s.isAsBefore(original)
+	isAsBefore()
 	lost = s.underLoad("leave", func() {
 		for i := range s.hosts {
 			h := s.hosts[len(s.hosts)-1-i] // the manager is the last

@@ -7,15 +7,21 @@ import (
 
 // Node is a node of a Swarm.
 type Node struct {
-	ID   string
-	Spec struct {
+	ID      string
+	Version struct{ Index uint64 }
+	Spec    struct {
+		Name         string `json:",omitempty"`
+		Labels       map[string]string
 		Role         string // the desired one: "manager" or "worker"
 		Availability string // "active", "pause" or "drain"
 	}
 	Description struct {
-		Hostname string
-		Engine   struct {
+		Hostname  string
+		Platform  Platform
+		Resources Resources
+		Engine    struct {
 			EngineVersion string
+			Labels        map[string]string
 			Plugins       []struct{ Name string }
 		}
 	}
@@ -25,6 +31,12 @@ type Node struct {
 		Leader bool
 	}
 }
+
+// Platform is that of a node or an image.
+type Platform struct{ Architecture, OS string }
+
+// Resources are what a node has, or what a task reserves.
+type Resources struct{ NanoCPUs, MemoryBytes int64 }
 
 // HasPlugin reports whether the node has told the Swarm of a plugin.
 func (n *Node) HasPlugin(name string) bool {

@@ -13,15 +13,27 @@ func (e Client) UpdateService(ctx context.Context, id string, version uint64, sp
 	return e.Do(ctx, http.MethodPost, fmt.Sprintf("/services/%s/update?version=%d", url.PathEscape(id), version), spec, nil)
 }
 
+// UpdateNode writes the spec of a node that still has the version of n.
+func (e Client) UpdateNode(ctx context.Context, n *Node) error {
+	return e.Do(ctx, http.MethodPost, fmt.Sprintf("/nodes/%s/update?version=%d", url.PathEscape(n.ID), n.Version.Index), n.Spec, nil)
+}
+
 // IsOutOfSequence reports whether an update failed because the object has a newer version. The engine has no status for that.
 func IsOutOfSequence(err error) bool {
 	return err != nil && strings.Contains(err.Error(), "update out of sequence")
 }
 
-// Endpoint holds the settings of a container on one network that do not depend on the subnet.
+// Endpoint holds the settings of a container on one network.
 type Endpoint struct {
 	Aliases    []string          `json:",omitempty"`
 	DriverOpts map[string]string `json:",omitempty"`
+	IPAMConfig *FixedAddress     `json:",omitempty"`
+	GwPriority int               `json:",omitempty"`
+}
+
+// FixedAddress is the address that the user has chosen for an Endpoint.
+type FixedAddress struct {
+	IPv4Address string `json:",omitempty"`
 }
 
 // Connect attaches a container of this engine to a network.

@@ -41,6 +41,7 @@ type Migration struct {
 	Report func(text string)
 
 	reporting sync.Mutex
+	self      engine // as Lock has read it; asking again is slow
 }
 
 func (m *Migration) report(format string, args ...any) {
@@ -55,11 +56,22 @@ func (m *Migration) Plan(ctx context.Context) (*Plan, error) {
 	if err != nil {
 		return nil, err
 	}
+	m.InPlace = m.InPlace || m.Rollback && s.rollsBackInPlace()
+	planFor := plan
+	if m.InPlace {
+		planFor = planInPlace
+		if err := m.readGuests(ctx, s, s.swarmNetworks()); err != nil {
+			return nil, err
+		}
+	}
+	if p := planFor(s, m.Options); len(p.Steps) == 0 || s.ledger.moving != nil { // neither depends on the underlay
+		return p, nil
+	}
 	s.underlay, err = m.readUnderlay(ctx, s)
 	if err != nil {
 		return nil, err
 	}
-	return plan(s, m.Options), nil
+	return planFor(s, m.Options), nil
 }
 
 // Run moves the networks of a plan without refusals. It plans again after each group of steps, so a service that appears meanwhile
@@ -179,6 +191,8 @@ func (m *Migration) run(ctx context.Context, s *Step) error {
 	return m.update(ctx, s)
 }
 
+var errNotYet = errors.New("the Swarm has not finished the change")
+
 // retry calls f until it succeeds, or returns its last error after the limit.
 func retry(ctx context.Context, limit time.Duration, f func() error) (err error) {
 	end := time.Now().Add(limit)
@@ -234,10 +248,9 @@ func (m *Migration) remove(ctx context.Context, n *dockerapi.Network) error {
 // connect attaches a local container. Only its own engine can attach any other, so it waits for the operator.
 func (m *Migration) connect(ctx context.Context, c *container, to *move) error {
 	if c.local {
-		settings := c.networks[to.from.Name]
-		// Docker adds the short ID itself.
-		settings.Aliases = slices.DeleteFunc(slices.Clone(settings.Aliases), func(name string) bool { return name == shortID(c.id) })
-		if err := m.Docker.Connect(ctx, to.target(), c.id, settings); err != nil {
+		settings := c.settings(to.from.Name)
+		settings.IPAMConfig = nil // the twin has another subnet
+		if err := m.Docker.Connect(ctx, connectTarget(&to.to), c.id, settings); err != nil {
 			return fmt.Errorf("connect the container %s to %s: %w", c.name, to.to.Name, err)
 		}
 	} else {

@@ -223,7 +223,7 @@ func (m *Migration) enter(ctx context.Context, targets []target) (*link.Namespac
 	return link.OpenNamespace(c.NetworkSettings.SandboxKey)
 }
 
-// answer is the result of a TCP connection attempt. Higher is better.
+// answer is the result of a TCP connection attempt. Higher is better. A record stores the values.
 type answer int
 
 const (

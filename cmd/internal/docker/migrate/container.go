@@ -22,6 +22,19 @@ type container struct {
 	mode    string // the name or ID of the network on which it was created; Docker cannot change it
 	project string // of Compose; "" = none
 	labels  map[string]string
+	running bool
+}
+
+// settings returns what a container needs to join the successor of a network.
+func (c *container) settings(network string) dockerapi.Endpoint {
+	e := c.networks[network]
+	e.Aliases = slices.DeleteFunc(slices.Clone(e.Aliases), func(name string) bool { return name == shortID(c.id) }) // Docker adds that
+	return e
+}
+
+// awaits reports whether a container has yet to join the destination of a move.
+func (c *container) awaits(m *move) bool {
+	return c.on(m.from.Name) && (m.from.Name == m.to.Name || !c.on(m.to.Name))
 }
 
 func (c *container) on(network string) bool { _, is := c.networks[network]; return is }
@@ -95,15 +108,15 @@ func (p *planner) warnOfNetworkMode(c *container, m *move) {
 }
 
 func connectCommand(c *container, m *move) string {
-	return "docker network connect " + m.target() + " " + c.name
+	return "docker network connect " + connectTarget(&m.to) + " " + c.name
 }
 
-// target names the new network for `docker network connect`. Until an engine has a Swarm's network, it takes a name such as "db" for the
-// start of a local network's ID.
-func (m *move) target() string {
-	hexadecimal := strings.Trim(m.to.Name, "0123456789abcdef") == ""
-	if hexadecimal && m.to.ID != "" {
-		return m.to.ID
+// connectTarget names a network for `docker network connect`. Until an engine has a Swarm's network, it takes a name such as "db" for
+// the start of a local network's ID.
+func connectTarget(n *dockerapi.Network) string {
+	hexadecimal := strings.Trim(n.Name, "0123456789abcdef") == ""
+	if hexadecimal && n.ID != "" {
+		return n.ID
 	}
-	return m.to.Name
+	return n.Name
 }

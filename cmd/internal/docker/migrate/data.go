@@ -6,10 +6,7 @@ import (
 	"strings"
 )
 
-// The Swarm places each new task anew, whatever volumes and host ports the old one had. So such a service gets constraints for the
-// duration of the move. A change of constraints restarts no task that meets them.
-
-// addedConstraints holds the constraints that the migration has added, separated by commas. It is a stored format.
+// addedConstraints holds the constraints with which 0.5.0 kept a service on its nodes, separated by commas. It is a stored format.
 const addedConstraints = "overlayd.v1.added-constraints"
 
 type mount struct {
@@ -50,6 +47,13 @@ func (s *spec) writesLocalData() bool {
 	return slices.ContainsFunc(s.TaskTemplate.ContainerSpec.Mounts, mount.holdsLocalData)
 }
 
+// hasDataBySlot reports whether the name of a volume or folder has the number of its task's slot.
+func (s *spec) hasDataBySlot() bool {
+	return slices.ContainsFunc(s.TaskTemplate.ContainerSpec.Mounts, func(m mount) bool {
+		return m.holdsLocalData() && strings.Contains(m.Source, ".Task.Slot")
+	})
+}
+
 // localMounts describes the mounts of a service that differ between nodes.
 func localMounts(s *spec) (out []string) {
 	for _, m := range s.TaskTemplate.ContainerSpec.Mounts {
@@ -64,7 +68,7 @@ func localMounts(s *spec) (out []string) {
 	return out
 }
 
-// needsSpareNode reports whether an update has to start a task on another node than its predecessor's. Constraints would stall it.
+// needsSpareNode reports whether an update has to start a task on another node than its predecessor's. A hold would stall it.
 func (s *service) needsSpareNode() bool {
 	if s.Spec.update().Order != startFirst {
 		return false
@@ -97,7 +101,7 @@ func (s *service) needsEachHome() bool { return s.Spec.writesLocalData() || s.Sp
 // nodes returns the sorted IDs of the nodes that have a wanted task.
 func (s *service) nodes() (nodes []string) {
 	for _, t := range s.tasks {
-		if t.wanted() && t.NodeID != "" {
+		if t.placed() {
 			nodes = append(nodes, t.NodeID)
 		}
 	}
@@ -105,75 +109,46 @@ func (s *service) nodes() (nodes []string) {
 	return slices.Compact(nodes)
 }
 
-// constraintsFor returns the constraints that keep a service on its homes, if it needs any.
-func (p *planner) constraintsFor(s *service) (out []string) {
-	homes := s.homes()
-	namesNode := func(constraint string) bool {
-		constraint = strings.ReplaceAll(constraint, " ", "")
-		return strings.HasPrefix(constraint, "node.id==") || strings.HasPrefix(constraint, "node.hostname==")
-	}
-	if len(homes) == 0 || s.needsSpareNode() || slices.ContainsFunc(s.Spec.TaskTemplate.Placement.Constraints, namesNode) {
+// heldOn returns the nodes to which a rolling update confines the new tasks of a service, or nil.
+func (s *service) heldOn() []string {
+	if s.needsSpareNode() {
 		return nil
 	}
-	for _, n := range p.nodes {
-		if !slices.Contains(homes, n.ID) {
-			out = append(out, "node.id!="+n.ID)
-		}
-	}
-	if len(out) > 0 && len(homes) == 1 {
-		return []string{"node.id==" + homes[0]}
-	}
-	return out
+	return s.homes()
 }
 
-func (p *planner) planConstrain() {
-	var steps []Step
-	for _, s := range p.affected {
-		constraints := p.constraintsFor(s)
-		if p.onSource(s) && len(constraints) > 0 && s.Spec.Labels[addedConstraints] == "" {
-			steps = append(steps, Step{Name: s.Spec.Name, service: s, edit: constrain(constraints)})
-		}
-	}
-	p.add(Constrain, steps)
-}
-
-func constrain(constraints []string) edit {
-	return func(s *spec, d document) {
-		if s.Labels[addedConstraints] != "" {
-			return
-		}
-		d.object("Labels")[addedConstraints] = strings.Join(constraints, ",")
-		d.object("TaskTemplate").object("Placement")["Constraints"] = slices.Concat(s.TaskTemplate.Placement.Constraints, constraints)
-	}
-}
-
-// planRelease includes the services that have yet to get their constraints.
+// planRelease covers the services that no other step restarts.
 func (p *planner) planRelease() {
 	var steps []Step
 	for _, s := range p.affected {
-		getsConstraints := p.onSource(s) && len(p.constraintsFor(s)) > 0
-		if getsConstraints || s.Spec.Labels[addedConstraints] != "" {
+		restarts := slices.ContainsFunc(p.out.Steps, func(step Step) bool { return step.service == s && step.moved != nil })
+		if s.Spec.Labels[addedConstraints] != "" && !restarts {
 			steps = append(steps, Step{Name: s.Spec.Name, service: s, edit: release})
 		}
 	}
 	p.add(Release, steps)
 }
 
-// release removes what constrain has added.
+// ownConstraints returns the constraints that the operator has set.
+func (s *spec) ownConstraints() []string {
+	left := slices.Clone(s.TaskTemplate.Placement.Constraints)
+	for _, added := range append(strings.Split(s.Labels[addedConstraints], ","), nowhere) {
+		if i := slices.Index(left, added); i >= 0 {
+			left = slices.Delete(left, i, i+1)
+		}
+	}
+	return left
+}
+
+// release removes the constraints that 0.5.0 has added.
 func release(s *spec, d document) {
 	if s.Labels[addedConstraints] == "" {
 		return
 	}
 	delete(d.object("Labels"), addedConstraints)
-	left := slices.Clone(s.TaskTemplate.Placement.Constraints)
-	for added := range strings.SplitSeq(s.Labels[addedConstraints], ",") {
-		if i := slices.Index(left, added); i >= 0 {
-			left = slices.Delete(left, i, i+1)
-		}
-	}
 	placement := d.object("TaskTemplate").object("Placement")
-	placement["Constraints"] = left
-	if len(left) == 0 {
+	placement["Constraints"] = s.ownConstraints()
+	if len(s.ownConstraints()) == 0 {
 		delete(placement, "Constraints")
 	}
 }
@@ -193,16 +168,13 @@ func (p *planner) compareData() {
 		}
 		holds := fmt.Sprintf("%s has %s on %s", name, strings.Join(mounts, " and "), p.hostnames(homes))
 		useStopFirst := "run `docker service update --update-order stop-first " + name + "`"
-		bySlot := slices.ContainsFunc(s.Spec.TaskTemplate.ContainerSpec.Mounts, func(m mount) bool {
-			return m.holdsLocalData() && strings.Contains(m.Source, ".Task.Slot")
-		})
 		switch {
 		case s.needsSpareNode():
 			p.changes(dataKind, name, holds, "its host port or its limit of replicas sends a start-first update to another node",
 				useStopFirst)
 		case len(homes) == 1, !s.Spec.writesLocalData():
 			p.keeps(dataKind, name, holds)
-		case bySlot:
+		case s.Spec.hasDataBySlot():
 			p.changes(dataKind, name, holds, "an update may give a slot another of these nodes, without its data",
 				"run each slot as a service with a constraint")
 		case s.Spec.update().Order == startFirst:

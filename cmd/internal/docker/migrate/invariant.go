@@ -47,9 +47,15 @@ func (p *planner) findInvariants() {
 		return
 	}
 	p.comparePaths()
+	p.compareReach()
 	p.compareEncryption()
 	p.comparePortFilters()
 	p.comparePolicies()
+	if p.InPlace { // which changes no name, and checks its containers with their networks
+		p.compareHomes()
+		p.compareJobs()
+		return
+	}
 	p.compareData()
 	p.compareNames()
 	p.compareJobs()

@@ -31,6 +31,8 @@ func (m model) addFinished(name string, fields ...string) {
 	}
 }
 
+const onManager = `"TaskTemplate":{"Placement":{"Constraints":["node.role==manager"]}}`
+
 const onePerNode = `"TaskTemplate":{"Placement":{"MaxReplicas":1}}`
 
 var readOnly = mounts(`{"Type":"volume","Source":"a","ReadOnly":true}`)
@@ -90,7 +92,7 @@ func TestInvariants(t *testing.T) {
 		"back to a plain mesh":  {change: mesh(false, true, true), options: back, want: "!encryption:ingress"},
 		"both meshes encrypted": {change: mesh(true, true, true), options: back, want: "encryption:ingress"},
 		"no filter":             {change: func(m model) { add(meshPort)(m); m.route(shared, nil) }, want: "ports:all"},
-		"unknown filters":       {change: func(m model) { add(meshPort)(m); m.route(shared, nil); m.underlay.filtersErr = errors.New("no") }, want: "!ports:unknown"},
+		"unknown filters":       {change: func(m model) { add(meshPort)(m); m.route(shared, nil); m.underlay.err = errors.New("no") }, want: "!ports:unknown"},
 		"a silent or older node": {change: func(m model) {
 			add(meshPort)(m)
 			m.route(shared, nil)
@@ -161,32 +163,29 @@ func TestFinishedGlobalServiceDoesNotRunAgain(t *testing.T) {
 	}
 }
 
-func TestConstraints(t *testing.T) {
+func TestPausedNodes(t *testing.T) {
 	for name, c := range map[string]struct {
 		fields []string
 		want   string
 	}{
-		"one node":        {[]string{volume, one}, "[node.id==h1]"},
-		"two of three":    {[]string{volume}, "[node.id!=h3]"},
-		"beside a label":  {[]string{volume, one, `"TaskTemplate":{"Placement":{"Constraints":["node.labels.ssd==1"]}}`}, "[node.labels.ssd==1 node.id==h1]"},
-		"it names a node": {[]string{volume, one, `"TaskTemplate":{"Placement":{"Constraints":["node.hostname == h1"]}}`}, "[node.hostname == h1]"},
-		"read-only":       {[]string{readOnly, one}, "[node.id==h1]"},
-		"a host port":     {[]string{hostPort, one}, "[node.id==h1]"},
+		"no data":         {[]string{one}, "[]"},
+		"one node":        {[]string{volume, one}, "[h2 h3]"},
+		"two of three":    {[]string{volume}, "[h3]"},
+		"it excludes one": {[]string{volume, one, `"TaskTemplate":{"Placement":{"Constraints":["node.hostname!=h2"]}}`}, "[h3]"},
+		"it names a node": {[]string{volume, one, `"TaskTemplate":{"Placement":{"Constraints":["node.hostname == h1"]}}`}, "[]"},
+		"read-only":       {[]string{readOnly, one}, "[h2 h3]"},
+		"a host port":     {[]string{hostPort, one}, "[h2 h3]"},
 		"it would stall":  {[]string{volume, one, gentle, onePerNode}, "[]"},
 	} {
 		m := newModel(t)
-		m.nodes = append(m.nodes, decode[node](t, `{"ID":"h3"}`))
-		db := m.addService("db", "edge", append(c.fields, `"TaskTemplate":{"Placement":{}}`)...) // as the docker command sends it
-		before := m.specs()
-		for !db.Spec.on("id-edge-overlayd") {
-			m.advance(Options{Accept: []string{"data"}})
-		}
-		if got := fmt.Sprint(db.Spec.TaskTemplate.Placement.Constraints); got != c.want {
-			t.Errorf("%s: the constraints are %s, want %s", name, got, c.want)
-		}
-		m.finish(Options{Rollback: true, Accept: []string{"data"}})
-		if !slices.Equal(m.specs(), before) {
-			t.Errorf("%s: the spec was %s, and is %s", name, before, m.specs())
+		third := m.nodes[1]
+		third.ID, third.Description.Hostname = "h3", "h3"
+		m.nodes = append(m.nodes, third)
+		m.addService("db", "edge", c.fields...)
+		steps := plan(m.snapshot, forward).Steps
+		restart := steps[slices.IndexFunc(steps, func(s Step) bool { return s.moved != nil })]
+		if got := fmt.Sprint(restart.pause); got != c.want {
+			t.Errorf("%s: %s are paused, want %s", name, got, c.want)
 		}
 	}
 }
@@ -195,7 +194,7 @@ func TestAnonymousVolumeIsNamed(t *testing.T) {
 	m := newModel(t)
 	m.addService("db", "edge", mounts(`{"Type":"volume","Target":"/data"},{"Type":"tmpfs","Target":"/tmp"}`))
 	got := plan(m.snapshot, forward).Warnings
-	if len(got) != 1 || !strings.Contains(got[0], "db at /data") {
+	if len(got) != 2 || !strings.Contains(got[0], "addresses of all tasks") || !strings.Contains(got[1], "db at /data") {
 		t.Errorf("the warnings are %q", got)
 	}
 }
@@ -203,13 +202,13 @@ func TestAnonymousVolumeIsNamed(t *testing.T) {
 func TestLosses(t *testing.T) {
 	before := &observation{
 		homes:     map[string]string{"db": "h1", "queue": "h2", "removed": "h1"},
-		answers:   map[string]answer{"open": accepted, "closing": accepted, "closed": refused, "filtered": silent, "unseen": accepted},
-		encrypted: map[string]bool{"mesh": true, "plain": false},
+		Answers:   map[string]answer{"open": accepted, "closing": accepted, "closed": refused, "filtered": silent, "unseen": accepted},
+		Encrypted: map[string]bool{"mesh": true, "plain": false},
 	}
 	after := &observation{
 		homes:     map[string]string{"db": "h2", "queue": "h2"},
-		answers:   map[string]answer{"open": accepted, "closing": refused, "closed": silent, "filtered": silent},
-		encrypted: map[string]bool{"mesh": false, "plain": false},
+		Answers:   map[string]answer{"open": accepted, "closing": refused, "closed": silent, "filtered": silent},
+		Encrypted: map[string]bool{"mesh": false, "plain": false},
 	}
 	want := []string{"db has its data or host ports on h1, and runs on h2", "closed answered before, and does not now", "closing answered before, and does not now", "mesh is not encrypted"}
 	if got, compared := losses(before, after); !slices.Equal(got, want) || compared != 6 {

@@ -30,6 +30,9 @@ func (p *planner) compareJobs() {
 		switch {
 		case p.RerunJobs:
 			p.keeps(jobKind, name, holds)
+		case p.InPlace:
+			p.refuse("the job %s has to leave its network, and Docker runs a job again after any update: "+
+				"pass --rerun-jobs, or remove it with `docker service rm %[1]s` until its next deployment", name)
 		case p.strands(s):
 			p.changes(jobKind, name, holds, "it would stay on its network, and its next run would not",
 				"pass --rerun-jobs, which moves it and runs it again")

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"slices"
 	"strconv"
 	"time"
 
@@ -38,8 +37,10 @@ type lock struct {
 }
 
 // Lock keeps other migrations of the Swarm from starting until release is called. The returned context ends if one has taken over.
-func (m *Migration) Lock(ctx context.Context) (locked context.Context, release func(), err error) {
-	if _, err := m.readEngine(ctx); err != nil {
+// release also makes the nodes active that this migration or a killed one has paused, and fails if it cannot.
+func (m *Migration) Lock(ctx context.Context) (locked context.Context, release func() error, err error) {
+	m.self, err = m.readEngine(ctx)
+	if err != nil {
 		return nil, nil, err
 	}
 	host, _ := os.Hostname() // it is only for people
@@ -53,10 +54,14 @@ func (m *Migration) Lock(ctx context.Context) (locked context.Context, release f
 		defer close(ended)
 		cancel(l.keep(locked))
 	}()
-	return locked, func() {
+	return locked, func() (err error) {
+		if !errors.Is(context.Cause(locked), ErrTakenOver) {
+			err = m.pauseOnly(context.WithoutCancel(ctx), nil)
+		}
 		cancel(nil)
 		<-ended
 		l.remove(ctx)
+		return err
 	}, nil
 }
 
@@ -72,19 +77,22 @@ func (l *lock) spec() configSpec {
 func (l *lock) read(ctx context.Context) (*config, error) {
 	var found []config
 	err := l.docker.Get(ctx, "/configs?"+dockerapi.Filters(map[string][]string{"name": {lockName}}), &found)
-	i := slices.IndexFunc(found, func(c config) bool { return c.Spec.Name == lockName }) // the filter matches prefixes
-	if err != nil || i < 0 {
+	if err != nil {
 		return nil, err
 	}
-	return &found[i], nil
+	return findConfig(found, lockName), nil // the filter matches prefixes
 }
 
-// write fails if the lock has changed since it was read.
 func (l *lock) write(ctx context.Context, read *config) error {
+	return writeConfig(ctx, l.docker, read, l.spec())
+}
+
+// writeConfig creates a config, or changes the labels of one. It fails if the config has changed since it was read.
+func writeConfig(ctx context.Context, docker dockerapi.Client, read *config, spec configSpec) error {
 	if read == nil {
-		return l.docker.Do(ctx, http.MethodPost, "/configs/create", l.spec(), nil)
+		return docker.Do(ctx, http.MethodPost, "/configs/create", spec, nil)
 	}
-	return l.docker.Do(ctx, http.MethodPost, fmt.Sprintf("/configs/%s/update?version=%d", read.ID, read.Version.Index), l.spec(), nil)
+	return docker.Do(ctx, http.MethodPost, fmt.Sprintf("/configs/%s/update?version=%d", read.ID, read.Version.Index), spec, nil)
 }
 
 func heldBy(c *config) error {

@@ -12,17 +12,12 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
+	"github.com/overlayd/overlayd/cmd/internal/docker/marks"
 )
 
 const (
 	overlayDriver = "overlay"
-	// twinSuffix makes a twin sort after its original. Docker's DNS server tries a container's networks in the order of their names.
-	// So a name keeps resolving on the original, which has all tasks, for as long as both sides are attached to it.
-	twinSuffix = "-overlayd"
-	// originalLabel holds the name of a twin's original. The label is a stored format.
-	originalLabel = "overlayd.v1.twin-of"
-
-	mtuOption = "com.docker.network.driver.mtu"
+	mtuOption     = "com.docker.network.driver.mtu"
 )
 
 // move is a pair of networks. The destination has no ID until it exists.
@@ -30,19 +25,11 @@ type move struct{ from, to dockerapi.Network }
 
 func twinName(original string) string {
 	const longest = 63 // of a Swarm's network
-	if len(original+twinSuffix) > longest {
+	if len(original+marks.TwinSuffix) > longest {
 		hash := fmt.Sprintf("-%.3x", sha256.Sum256([]byte(original)))
-		original = strings.TrimRight(original[:longest-len(hash+twinSuffix)], "-_.") + hash
+		original = strings.TrimRight(original[:longest-len(hash+marks.TwinSuffix)], "-_.") + hash
 	}
-	return original + twinSuffix
-}
-
-// originalName returns "" unless n is a twin. One that a stack has created again lacks the label.
-func originalName(n *dockerapi.Network) string {
-	if name, ok := strings.CutSuffix(n.Name, twinSuffix); ok && n.Driver == dockerapi.StackDriver {
-		return cmp.Or(n.Labels[originalLabel], name)
-	}
-	return ""
+	return original + marks.TwinSuffix
 }
 
 func (s *snapshot) network(name string) *dockerapi.Network {
@@ -50,6 +37,16 @@ func (s *snapshot) network(name string) *dockerapi.Network {
 		return &s.networks[i]
 	}
 	return nil
+}
+
+// swarmNetworks returns the names of the Swarm's networks.
+func (s *snapshot) swarmNetworks() (names []string) {
+	for _, n := range s.networks {
+		if n.Scope == dockerapi.ScopeSwarm {
+			names = append(names, n.Name)
+		}
+	}
+	return names
 }
 
 func (s *snapshot) inUse(n *dockerapi.Network) bool {
@@ -99,7 +96,7 @@ func (p *planner) chooseMoves() {
 // destinationName returns the name of the network to which the users of n would move, or "" if they cannot move.
 func (p *planner) destinationName(n *dockerapi.Network) string {
 	if p.Rollback {
-		return originalName(n)
+		return marks.OriginalName(n)
 	}
 	if n.Driver != overlayDriver || n.Ingress {
 		return ""
@@ -113,7 +110,7 @@ const removedID = "removed "
 // removedOriginals keeps finished moves in a plan, because the stack files may still lack their changes.
 func (p *planner) removedOriginals() (out []dockerapi.Network) {
 	for _, n := range p.networks {
-		if name := originalName(&n); !p.Rollback && name != "" && p.network(name) == nil {
+		if name := marks.OriginalName(&n); !p.Rollback && name != "" && p.network(name) == nil {
 			out = append(out, dockerapi.Network{ID: removedID + name, Name: name, Driver: overlayDriver, Internal: n.Internal})
 		}
 	}
@@ -127,9 +124,9 @@ func counterpart(n *dockerapi.Network, name string, rollback bool) dockerapi.Net
 		Labels: map[string]string{}, Options: portableOptions(n),
 	}
 	maps.Copy(out.Labels, n.Labels) // the stack's label makes `docker stack deploy` accept it
-	delete(out.Labels, originalLabel)
+	delete(out.Labels, marks.TwinOf)
 	if !rollback {
-		out.Driver, out.Labels[originalLabel] = dockerapi.StackDriver, n.Name
+		out.Driver, out.Labels[marks.TwinOf] = dockerapi.StackDriver, n.Name
 	}
 	return out
 }
@@ -198,18 +195,19 @@ func (p *planner) takenAddresses() (taken []netip.Prefix) {
 	for _, m := range p.moves {
 		taken = append(taken, m.to.Subnets()...)
 	}
-	for _, n := range p.cluster.networks {
+	for _, a := range p.nodeAddresses() {
+		taken = append(taken, netip.PrefixFrom(a, a.BitLen()))
+	}
+	return append(taken, p.cluster.takenAddresses()...)
+}
+
+// takenAddresses returns the subnets of overlayd's networks, and the addresses of its nodes.
+func (c *cluster) takenAddresses() (taken []netip.Prefix) {
+	for _, n := range c.networks {
 		taken = append(taken, convert.Prefixes(n.Subnets)...)
 	}
-	var hosts []string
-	for _, n := range p.nodes {
-		hosts = append(hosts, n.addresses()...)
-	}
-	for _, n := range p.cluster.nodes {
-		hosts = append(hosts, n.Addresses...)
-	}
-	for _, text := range hosts {
-		if a, err := netip.ParseAddr(text); err == nil {
+	for _, n := range c.nodes {
+		for _, a := range convert.Addrs(n.Addresses) {
 			taken = append(taken, netip.PrefixFrom(a, a.BitLen()))
 		}
 	}

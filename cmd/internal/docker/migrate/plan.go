@@ -14,6 +14,7 @@ import (
 type Options struct {
 	Networks  []string                // empty = all that are in use or have a twin
 	Subnets   map[string]netip.Prefix // for new networks, by either name of the pair
+	InPlace   bool                    // networks keep their names and subnets, and services stop meanwhile; otherwise they get twins
 	Rollback  bool
 	RerunJobs bool // jobs move too, which runs them again
 	NoCheck   bool
@@ -31,6 +32,9 @@ type Plan struct {
 	Stacks   []StackChange `json:"stacks"`
 
 	Invariants []Invariant `json:"invariants"`
+
+	InPlace bool    `json:"inPlace,omitempty"`
+	Groups  []Group `json:"groups,omitempty"`
 }
 
 // Network is a pair of networks in a Plan.
@@ -57,7 +61,6 @@ type Action string
 // The actions, in the order in which they run.
 const (
 	Create     Action = "create"     // a destination network
-	Constrain  Action = "constrain"  // a service to the nodes that have its data or host ports
 	Attach     Action = "attach"     // a service to the destinations
 	Connect    Action = "connect"    // a container to a destination
 	Check      Action = "check"      // that the tasks answer on a destination
@@ -66,10 +69,18 @@ const (
 	Relabel    Action = "relabel"    // a backend of Traefik
 	Detach     Action = "detach"     // a service from the sources
 	Unlabel    Action = "unlabel"    // a backend that had no label before
-	Release    Action = "release"    // a service from the constraints of Constrain
+	Release    Action = "release"    // a service from the constraints that 0.5.0 has added
 	Rerun      Action = "rerun"      // a job on the destinations
 	Disconnect Action = "disconnect" // a container from a source
 	Remove     Action = "remove"     // a twin, after a rollback
+)
+
+// The actions of a move in place, beside Rerun.
+const (
+	Stop     Action = "stop"     // a service
+	Recreate Action = "recreate" // a network, with the other driver
+	Start    Action = "start"    // a service
+	Forget   Action = "forget"   // that a network has moved, after a rollback of one that is gone or is Docker's again
 )
 
 // Step is one change.
@@ -84,6 +95,7 @@ type Step struct {
 	edit      edit
 	waits     bool             // the spec has the change already, and the tasks do not
 	moved     func(*task) bool // reports whether a task has the change; nil = the step does not wait for tasks
+	pause     []string         // IDs of the nodes that must not get the new tasks; see hold.go
 	container *container
 }
 
@@ -110,7 +122,6 @@ func plan(s *snapshot, o Options) *Plan {
 	depths := p.depths()
 	p.switchers = p.chooseSwitchers()
 	p.planCreate()
-	p.planConstrain()
 	p.planAttach(depths)
 	p.planConnect()
 	p.planCheck()
@@ -127,10 +138,21 @@ func plan(s *snapshot, o Options) *Plan {
 	p.findWarnings()
 	p.warnOfPolicies()
 	p.out.Stacks = p.stackChanges()
+	if s.ledger.moving != nil {
+		p.out.Refusals = []string{"a move in place is unfinished: add --in-place to finish it, or --rollback to undo it"}
+	}
 	return &p.out
 }
 
 func newPlanner(s *snapshot, o Options) *planner {
+	p := emptyPlanner(s, o)
+	p.chooseMoves()
+	p.index()
+	return p
+}
+
+// emptyPlanner has no moves yet.
+func emptyPlanner(s *snapshot, o Options) *planner {
 	p := &planner{snapshot: s, Options: o}
 	p.out = Plan{
 		Rollback: o.Rollback,
@@ -139,10 +161,10 @@ func newPlanner(s *snapshot, o Options) *planner {
 		Steps:    []Step{},
 		Refusals: []string{},
 		Warnings: []string{},
+		Stacks:   []StackChange{},
+		InPlace:  o.InPlace,
 	}
 	p.out.Invariants = []Invariant{}
-	p.chooseMoves()
-	p.index()
 	return p
 }
 
@@ -184,15 +206,21 @@ func (p *planner) anyMove(f func(*move) bool) bool {
 	return slices.ContainsFunc(p.moves, func(m move) bool { return f(&m) })
 }
 
-// add appends steps of one action, sorted by their groups, which it then numbers on from the steps before.
+// add appends steps of one action, sorted by their groups, which it then numbers on from the steps before. A step that pauses nodes
+// runs alone, because it would keep the tasks of any other from them too.
 func (p *planner) add(action Action, steps []Step) {
-	slices.SortStableFunc(steps, func(a, b Step) int { return a.Group - b.Group })
+	for i, s := range steps {
+		if s.moved != nil {
+			steps[i].pause, steps[i].edit = p.rivals(&s.service.Spec, s.service.heldOn()), both(release, s.edit)
+		}
+	}
+	slices.SortStableFunc(steps, func(a, b Step) int { return cmp.Or(cmp.Compare(a.Group, b.Group), len(a.pause)-len(b.pause)) })
 	for i, s := range steps {
 		s.Action, s.Group = action, 0
 		if n := len(p.out.Steps); n > 0 {
 			s.Group = p.out.Steps[n-1].Group
 		}
-		if i == 0 || steps[i].Group != steps[i-1].Group {
+		if i == 0 || steps[i].Group != steps[i-1].Group || len(s.pause) > 0 {
 			s.Group++
 		}
 		p.out.Steps = append(p.out.Steps, s)
@@ -232,7 +260,8 @@ func (p *planner) planAttach(depths map[*service]int) {
 		if s.job() || !p.untouched(s) && !lagging && !unproven {
 			continue
 		}
-		step := Step{Name: s.Spec.Name, service: s, edit: p.attach, waits: !p.untouched(s), moved: moved}
+		// A client may exit if its server is away at its start, so the two do not restart together.
+		step := Step{Name: s.Spec.Name, Group: depths[s], service: s, edit: p.attach, waits: !p.untouched(s), moved: moved}
 		if p.Rollback {
 			step.Group = -depths[s] // a client on both networks uses the original, so its servers get there first
 		}
@@ -374,12 +403,7 @@ func (p *planner) summarize() {
 		}
 	}
 	for _, s := range p.affected {
-		x := Service{s.Spec.Name, "replicated", s.replicas(), s.Spec.update().Order, restarts[s], s.interrupted()}
-		if s.job() {
-			x.Mode, x.Interrupted = "job", false
-		} else if s.Spec.Mode.Global != nil {
-			x.Mode = "global"
-		}
+		x := Service{s.Spec.Name, s.mode(s.job()), s.replicas(), s.Spec.update().Order, restarts[s], s.interrupted() && !s.job()}
 		if x.Restarts > 0 {
 			p.out.Services = append(p.out.Services, x)
 		}

@@ -17,9 +17,9 @@ var forward, back = Options{}, Options{Rollback: true}
 func TestOrder(t *testing.T) {
 	m := newShop(t)
 	p := plan(m.snapshot, forward)
-	want := "create edge-overlayd shop_default-overlayd, constrain shop_db, attach shop_admin, attach blog_app shop_web, connect tool, " +
-		"check edge-overlayd shop_default-overlayd, suspend blog_app shop_admin shop_web, switch front_traefik shop_db, " +
-		"relabel blog_app shop_admin shop_web, detach blog_app shop_admin, detach shop_web, release shop_db, disconnect tool"
+	want := "create edge-overlayd shop_default-overlayd, attach shop_admin, attach blog_app, attach shop_web, connect tool, " +
+		"check edge-overlayd shop_default-overlayd, suspend blog_app shop_admin shop_web, switch front_traefik, switch shop_db, " +
+		"relabel blog_app shop_admin shop_web, detach blog_app shop_admin, detach shop_web, disconnect tool"
 	if got := steps(p); got != want {
 		t.Errorf("the steps are\n%s, want\n%s", got, want)
 	}
@@ -29,9 +29,9 @@ func TestOrder(t *testing.T) {
 		t.Errorf("the services are\n%s, want\n%s", got, want)
 	}
 	m.finish(Options{RerunJobs: true})
-	want = "constrain shop_db, attach shop_web, attach blog_app shop_admin, connect tool, check edge shop_default, " +
-		"suspend blog_app shop_admin shop_web, switch front_traefik shop_db, relabel blog_app shop_admin shop_web, " +
-		"detach blog_app shop_admin, detach shop_web, release shop_db, disconnect tool, remove edge-overlayd"
+	want = "attach shop_web, attach blog_app shop_admin, connect tool, check edge shop_default, " +
+		"suspend blog_app shop_admin shop_web, switch front_traefik, switch shop_db, relabel blog_app shop_admin shop_web, " +
+		"detach blog_app shop_admin, detach shop_web, disconnect tool, remove edge-overlayd"
 	if got := steps(plan(m.snapshot, back)); got != want { // the job keeps the second twin
 		t.Errorf("the rollback is\n%s, want\n%s", got, want)
 	}
@@ -69,15 +69,8 @@ func (m model) connected(members map[string][]*service) error {
 			}
 		}
 	}
-	db := m.services[3]
-	mayRestart := db.count(func(t *task) bool { return !slices.EqualFunc(t.Spec.Networks, db.Spec.networks(), sameTarget) }) > 0
-	if mayRestart && !slices.Contains(db.Spec.TaskTemplate.Placement.Constraints, "node.id==h1") {
-		return errors.New("the database may restart on another node")
-	}
 	return nil
 }
-
-func sameTarget(a, b dockerapi.Attachment) bool { return a.Target == b.Target }
 
 func (m model) specs() (out []string) {
 	for _, s := range m.services {
@@ -168,24 +161,36 @@ func TestRefusalsAndWarnings(t *testing.T) {
 		options          Options
 		refusal, warning string
 	}{
-		"nothing":            {change: func(model) {}},
-		"no daemon":          {change: func(m model) { m.cluster.err = errors.New("not running") }, refusal: "not running"},
-		"no plugin":          {change: func(m model) { m.nodes[1].Description.Engine.Plugins = nil }, refusal: "h2 lacks the plugin"},
-		"no member":          {change: func(m model) { m.cluster.nodes = m.cluster.nodes[:1] }, refusal: "h2 is not in"},
-		"member on a VPN":    {change: func(m model) { m.cluster.nodes[1].Addresses, m.cluster.members = nil, map[string]string{"h2": "mh2"} }},
-		"daemon down":        {change: func(m model) { m.cluster.nodes[1].Status = "down" }, refusal: "h2 does not answer"},
-		"drained worker":     {change: func(m model) { m.cluster.nodes[1].Status, m.nodes[1].Spec.Availability = "down", "drain" }},
-		"no common manager":  {change: func(m model) { m.cluster.nodes[0].Role = "worker" }, refusal: "node promote"},
-		"unhealthy":          {change: failing, refusal: "1 of its 2 tasks run (last error: exit 1)"},
-		"updating":           {change: func(m model) { m.services[0].UpdateStatus.State = "updating" }, refusal: "in progress"},
-		"paused":             {change: func(m model) { m.services[0].UpdateStatus.State = "rollback_paused" }, refusal: "is paused"},
-		"unhealthy, unmoved": {change: failing, options: Options{Networks: []string{"shop_default"}}},
-		"unhealthy rollback": {change: func(m model) { m.finish(forward); failing(m) }, options: back},
-		"host port":          {change: add("edge", global, hostPort, gentle), refusal: "--update-order stop-first x"},
-		"spare host":         {change: add("edge", one, hostPort, gentle)},
-		"paused node":        {change: func(m model) { add("edge", global)(m); m.nodes[1].Spec.Availability = "pause" }, refusal: "paused node h2"},
-		"wrong label":        {change: add("shop_default", edgeLabel), refusal: "names no network of the service x"},
-		"running job":        {change: func(m model) { m.addService("x", "edge", job).tasks[0].Status.State = "running" }, refusal: "job x is running", warning: "job x stays"},
+		"nothing":           {change: func(model) {}},
+		"no daemon":         {change: func(m model) { m.cluster.err = errors.New("not running") }, refusal: "not running"},
+		"no plugin":         {change: func(m model) { m.nodes[1].Description.Engine.Plugins = nil }, refusal: "h2 lacks the plugin"},
+		"no member":         {change: func(m model) { m.cluster.nodes = m.cluster.nodes[:1] }, refusal: "h2 is not in"},
+		"member on a VPN":   {change: func(m model) { m.cluster.nodes[1].Addresses, m.cluster.members = nil, map[string]string{"h2": "mh2"} }},
+		"daemon down":       {change: func(m model) { m.cluster.nodes[1].Status = "down" }, refusal: "h2 does not answer"},
+		"drained worker":    {change: func(m model) { m.cluster.nodes[1].Status, m.nodes[1].Spec.Availability = "down", "drain" }},
+		"no common manager": {change: func(m model) { m.cluster.nodes[0].Role = "worker" }, refusal: "node promote"},
+		"unhealthy":         {change: failing, refusal: "1 of its 2 tasks run (last error: exit 1)"},
+		"updating":          {change: func(m model) { m.services[0].UpdateStatus.State = "updating" }, refusal: "in progress"},
+		"paused long ago":   {change: func(m model) { m.services[0].UpdateStatus.State = "paused" }},
+		"paused half way": {change: func(m model) {
+			s := m.addService("x", "edge", containerSpec(`"Image":"new"`))
+			s.UpdateStatus.State, s.tasks[1].Spec.ContainerSpec = "rollback_paused", []byte(`{"Image":"old"}`)
+		}, refusal: "is paused"},
+		"full nodes":               {change: add("edge", onePerNode, gentle), refusal: "--update-order stop-first x"},
+		"host port on the manager": {change: add("edge", one, hostPort, gentle, onManager), refusal: "--update-order stop-first x"},
+		"no memory for a second": {change: func(m model) {
+			add("edge", one, gentle, `"TaskTemplate":{"Resources":{"Reservations":{"MemoryBytes":6}}}`)(m)
+			m.nodes[0].Description.Resources.MemoryBytes = 10
+		}, refusal: "--update-order stop-first x"},
+		"pinned to a paused node": {change: func(m model) { add("edge", one, onManager)(m); m.nodes[0].Spec.Availability = "pause" }, refusal: "room for 0 of"},
+		"published":               {change: add("edge", meshPort), warning: "trusted proxies"},
+		"unhealthy, unmoved":      {change: failing, options: Options{Networks: []string{"shop_default"}}},
+		"unhealthy rollback":      {change: func(m model) { m.finish(forward); failing(m) }, options: back},
+		"host port":               {change: add("edge", global, hostPort, gentle), refusal: "--update-order stop-first x"},
+		"spare host":              {change: add("edge", one, hostPort, gentle)},
+		"paused node":             {change: func(m model) { add("edge", global)(m); m.nodes[1].Spec.Availability = "pause" }, refusal: "paused node h2"},
+		"wrong label":             {change: add("shop_default", edgeLabel), refusal: "names no network of the service x"},
+		"running job":             {change: func(m model) { m.addService("x", "edge", job).tasks[0].Status.State = "running" }, refusal: "job x is running", warning: "job x stays"},
 		"ran once": {change: func(m model) {
 			m.addService("x", "edge", one, `"TaskTemplate":{"RestartPolicy":{"Condition":"none"}}`).tasks[0].Status.State = "complete"
 		}, warning: "job x stays"},
@@ -208,6 +213,7 @@ func TestRefusalsAndWarnings(t *testing.T) {
 		m.addService("web", "edge")
 		c.change(m)
 		p := plan(m.snapshot, c.options)
+		p.Warnings = slices.DeleteFunc(p.Warnings, func(text string) bool { return strings.Contains(text, "With --in-place") })
 		for want, got := range map[*string][]string{&c.refusal: p.Refusals, &c.warning: p.Warnings} {
 			if text := strings.Join(got, "\n"); !strings.Contains(text, *want) || *want == "" && text != "" {
 				t.Errorf("%s: got %q, want %q", name, text, *want)

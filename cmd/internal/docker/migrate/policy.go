@@ -51,7 +51,7 @@ func (p *planner) endsProtection(g coverage.Gap) bool {
 		return true
 	}
 	return slices.ContainsFunc(p.containers, func(c *container) bool {
-		return slices.Contains(g.Containers, c.name) && p.anyMove(func(m *move) bool { return c.on(m.from.Name) && !c.on(m.to.Name) })
+		return slices.Contains(g.Containers, c.name) && p.anyMove(func(m *move) bool { return c.awaits(m) })
 	})
 }
 

@@ -18,20 +18,30 @@ func (p *planner) findRefusals() {
 		p.checkNodes()
 	}
 	for _, m := range p.moves {
-		switch n := &m.from; {
-		case p.Rollback:
-		case n.EnableIPv6:
-			p.refuse("the network %s has IPv6, which a Swarm does not assign for %s: name only the other networks",
-				n.Name, dockerapi.StackDriver)
-		case n.Settings() != "" || n.IPAM != nil && n.IPAM.Driver != "" && n.IPAM.Driver != "default":
-			p.refuse("the network %s takes its addresses from --config-from or an IPAM plugin, which its twin cannot share: "+
-				"name only the other networks", n.Name)
-		}
+		p.checkNetwork(&m.from)
 	}
 	for _, s := range p.affected {
-		if p.onSource(s) {
-			p.checkService(s)
+		if !p.onSource(s) {
+			continue
 		}
+		p.checkReady(s)
+		if !s.job() {
+			p.checkPlacement(s, s.heldOn(), s.Spec.update().Order == startFirst)
+			p.checkNetworkLabels(s)
+		}
+	}
+}
+
+// checkNetwork refuses a network whose addresses overlayd cannot serve.
+func (p *planner) checkNetwork(n *dockerapi.Network) {
+	switch {
+	case p.Rollback:
+	case n.EnableIPv6:
+		p.refuse("the network %s has IPv6, which a Swarm does not assign for %s: name only the other networks",
+			n.Name, dockerapi.StackDriver)
+	case n.Settings() != "" || n.IPAM != nil && n.IPAM.Driver != "" && n.IPAM.Driver != "default":
+		p.refuse("the network %s takes its addresses from --config-from or an IPAM plugin, which overlayd cannot use: "+
+			"name only the other networks", n.Name)
 	}
 }
 
@@ -65,7 +75,8 @@ func (p *planner) checkNodes() {
 	}
 }
 
-func (p *planner) checkService(s *service) {
+// checkReady refuses a service whose restart would hide a fault that it has already, or end its work.
+func (p *planner) checkReady(s *service) {
 	name := s.Spec.Name
 	if s.job() {
 		if !p.Rollback && s.count((*task).active) > 0 {
@@ -76,29 +87,6 @@ func (p *planner) checkService(s *service) {
 	if err := s.unsettled(); err != nil && !p.Rollback && p.untouched(s) {
 		p.refuse("the service %s is not ready, because %v: wait, repair it, or scale it to 0; see `docker service ps --no-trunc %[1]s`",
 			name, err)
-	}
-	p.checkPlacement(s)
-	p.checkNetworkLabels(s)
-}
-
-// checkPlacement refuses a service whose tasks the Swarm cannot replace on their nodes.
-func (p *planner) checkPlacement(s *service) {
-	name := s.Spec.Name
-	hosts := 0
-	for _, n := range p.nodes {
-		if n.runsTasks() {
-			hosts++
-		}
-		activeHere := func(t *task) bool { return t.NodeID == n.ID && t.active() }
-		if n.Spec.Availability == "pause" && s.Spec.Mode.Global != nil && s.count(activeHere) > 0 {
-			p.refuse("the Swarm does not update the global service %s on the paused node %s: "+
-				"run `docker node update --availability active %[2]s`", name, n.Description.Hostname)
-		}
-	}
-	onEveryNode := s.replicas() > 0 && (s.Spec.Mode.Global != nil || s.replicas() >= hosts)
-	if onEveryNode && s.Spec.holdsHostPort() && s.Spec.update().Order == startFirst {
-		p.refuse("the service %s cannot start a new task beside the old one, which holds its host port: "+
-			"run `docker service update --update-order stop-first %[1]s`", name)
 	}
 }
 
@@ -119,10 +107,13 @@ func (p *planner) checkNetworkLabels(s *service) {
 // findWarnings lists what the migration leaves to the operator.
 func (p *planner) findWarnings() {
 	p.warnOfVersion()
+	if !p.Rollback && slices.ContainsFunc(p.affected, p.untouched) {
+		p.warn("The addresses of all tasks and services change to the new subnets, so check each allow-list that admits the old ones. " +
+			"With --in-place the networks keep their names and subnets, and no stack file changes.")
+	}
+	p.warnOfMeshAddresses()
 	for _, m := range p.moves {
-		if lost := lostOptions(&m.from); len(lost) > 0 {
-			p.warn("%s does not get the driver options %s.", m.to.Name, strings.Join(lost, ", "))
-		}
+		p.warnOfOptions(&m)
 		for _, c := range p.containers {
 			p.warnOfContainer(c, &m)
 		}
@@ -131,6 +122,20 @@ func (p *planner) findWarnings() {
 		if p.onSource(s) {
 			p.warnOfService(s)
 		}
+	}
+}
+
+func (p *planner) warnOfOptions(m *move) {
+	if lost := lostOptions(&m.from); len(lost) > 0 {
+		p.warn("%s does not get the driver options %s.", m.to.Name, strings.Join(lost, ", "))
+	}
+}
+
+// warnOfMeshAddresses covers the servers that trust the address from which a routing mesh connects.
+func (p *planner) warnOfMeshAddresses() {
+	if publishers := p.publishers(); len(publishers) > 0 {
+		p.warn("Connections to the published ports of %s will come from the subnet of the other ingress network. "+
+			"Check any list of trusted proxies; `overlayctl network ls` has overlayd's subnet.", namesOf(publishers))
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/netip"
 	"path"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -18,6 +19,7 @@ type service struct {
 	ID           string
 	Version      struct{ Index uint64 }
 	Spec         spec
+	PreviousSpec *spec // what `docker service rollback` would restore
 	UpdateStatus struct{ State, Message string }
 
 	tasks []task // with ended ones, and without those of dead nodes
@@ -40,11 +42,17 @@ type spec struct {
 			Labels             map[string]string
 			Mounts             []mount
 			Configs            []struct{ ConfigID string }
+			StopGracePeriod    *time.Duration
 		}
-		RestartPolicy struct{ Condition string }
-		Placement     struct {
+		Resources     struct{ Reservations dockerapi.Resources }
+		RestartPolicy struct {
+			Condition   string
+			MaxAttempts int // 0 = no limit
+		}
+		Placement struct {
 			Constraints []string
 			MaxReplicas int // on one node; 0 = no limit
+			Platforms   []dockerapi.Platform
 		}
 		Networks []dockerapi.Attachment
 	}
@@ -66,6 +74,8 @@ type port struct {
 	Protocol, PublishMode     string
 	TargetPort, PublishedPort uint16
 }
+
+func (x port) isFixedOnHost() bool { return x.PublishMode == "host" && x.PublishedPort != 0 }
 
 func (s *spec) UnmarshalJSON(b []byte) error {
 	type fields spec
@@ -114,14 +124,27 @@ func (s *spec) meshPorts() []port {
 
 // holdsHostPort reports whether a task binds a fixed port of its node.
 func (s *spec) holdsHostPort() bool {
-	return slices.ContainsFunc(s.EndpointSpec.Ports, func(x port) bool { return x.PublishMode == "host" && x.PublishedPort != 0 })
+	return slices.ContainsFunc(s.EndpointSpec.Ports, port.isFixedOnHost)
+}
+
+func (s *spec) reserves() bool { return s.TaskTemplate.Resources.Reservations != dockerapi.Resources{} }
+
+func (s *spec) isJob() bool { return s.Mode.ReplicatedJob != nil || s.Mode.GlobalJob != nil }
+
+// hasRestartLimit reports whether the Swarm may give up on a task that fails.
+func (s *spec) hasRestartLimit() bool {
+	policy := s.TaskTemplate.RestartPolicy
+	return policy.Condition == "none" || policy.MaxAttempts > 0
 }
 
 func (s *spec) stack() string { return s.Labels[stackLabel] }
 
 type task struct {
 	ID, ServiceID, NodeID, DesiredState string
+	Slot                                int
+	CreatedAt                           time.Time
 	Spec                                struct {
+		ContainerSpec         json.RawMessage
 		Networks              []dockerapi.Attachment
 		NetworkAttachmentSpec struct{ ContainerID string }
 	}
@@ -149,6 +172,17 @@ func (t *task) ended() bool   { return t.basics().Ended() }
 func (t *task) wanted() bool  { return t.basics().Wanted() }
 func (t *task) serving() bool { return t.wanted() && t.basics().Running() }
 
+// placed reports whether the task takes room on a node.
+func (t *task) placed() bool { return t.wanted() && t.NodeID != "" }
+
+// scheduled reports whether the scheduler has placed the task, or has found no node for it.
+func (t *task) scheduled() bool { return t.wanted() && (!t.awaitsScheduler() || t.Status.Err != "") }
+
+func (t *task) awaitsScheduler() bool { return t.Status.State == "new" || t.Status.State == "pending" }
+
+// occupies reports whether a node has the task, and has not reported its end.
+func (t *task) occupies() bool { return !t.ended() && !t.awaitsScheduler() }
+
 // active reports whether the task has a container or will get one. A replaced task still has connections.
 func (t *task) active() bool { return t.wanted() || t.basics().Running() }
 
@@ -174,6 +208,28 @@ func (s *service) count(matches func(*task) bool) (n int) {
 	return n
 }
 
+func (s *service) placedOn(node string) int {
+	return s.count(func(t *task) bool { return t.placed() && t.NodeID == node })
+}
+
+// placedBySlot returns the tasks that have a node, in the order of their slots.
+func (s *service) placedBySlot() []task {
+	tasks := slices.DeleteFunc(slices.Clone(s.tasks), func(t task) bool { return !t.placed() })
+	slices.SortStableFunc(tasks, func(a, b task) int { return a.Slot - b.Slot })
+	return tasks
+}
+
+// mode returns the Mode of a Service.
+func (s *service) mode(isJob bool) string {
+	switch {
+	case isJob:
+		return "job"
+	case s.Spec.Mode.Global != nil:
+		return "global"
+	}
+	return "replicated"
+}
+
 // hasTaskOn and hasTaskOff consider only active tasks.
 func (s *service) hasTaskOn(network string) bool {
 	return s.count(func(t *task) bool { return t.active() && t.on(network) }) > 0
@@ -194,7 +250,7 @@ func (s *service) replicas() int {
 
 // job reports whether an update would repeat finished work. That includes a service that has run once and does not restart.
 func (s *service) job() bool {
-	if s.Spec.Mode.ReplicatedJob != nil || s.Spec.Mode.GlobalJob != nil {
+	if s.Spec.isJob() {
 		return true
 	}
 	alwaysRestarts := cmp.Or(s.Spec.TaskTemplate.RestartPolicy.Condition, "any") == "any"
@@ -223,7 +279,7 @@ func (s *service) paused() bool { return strings.HasSuffix(s.UpdateStatus.State,
 func (s *service) unsettled() error {
 	running, want := s.count((*task).serving), s.replicas()
 	switch {
-	case s.paused():
+	case s.paused() && (running < want || s.hasOlderTasks()): // an update stays paused after its failed task has recovered
 		return errors.New("its update is paused" + s.lastFailure())
 	case running < want:
 		return fmt.Errorf("%d of its %d tasks run%s", running, want, s.lastFailure())
@@ -231,6 +287,15 @@ func (s *service) unsettled() error {
 		return errors.New("its update is in progress")
 	}
 	return nil
+}
+
+// hasOlderTasks reports whether a task runs with another image or other settings than a new one would get.
+func (s *service) hasOlderTasks() bool {
+	want := s.Spec.document().object("TaskTemplate")["ContainerSpec"]
+	return s.count(func(t *task) bool {
+		have := (&spec{raw: t.Spec.ContainerSpec}).document()
+		return t.wanted() && want != nil && !reflect.DeepEqual(want, map[string]any(have))
+	}) > 0
 }
 
 // lastFailure returns the newest error of a task in parentheses, or "".

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
+	"github.com/overlayd/overlayd/cmd/internal/docker/marks"
 	"github.com/overlayd/overlayd/cmd/internal/membership/swarm"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
@@ -24,8 +25,23 @@ type snapshot struct {
 	services   []*service // sorted by name
 	containers []*container
 	configs    []config
+	ledger     ledger
 	cluster    cluster
 	underlay   *underlay // nil = not read, as between the steps of a run
+}
+
+func (s *snapshot) node(id string) *node {
+	if i := slices.IndexFunc(s.nodes, func(n node) bool { return n.ID == id }); i >= 0 {
+		return &s.nodes[i]
+	}
+	return nil
+}
+
+func (s *snapshot) service(id string) *service {
+	if i := slices.IndexFunc(s.services, func(x *service) bool { return x.ID == id }); i >= 0 {
+		return s.services[i]
+	}
+	return nil
 }
 
 // engine holds what the local engine knows about its Swarm.
@@ -67,6 +83,7 @@ type configSpec struct {
 // inspection is a container in the API of its engine.
 type inspection struct {
 	Name            string
+	State           struct{ Running bool }
 	Config          struct{ Labels map[string]string }
 	HostConfig      struct{ NetworkMode string }
 	NetworkSettings struct {
@@ -103,6 +120,8 @@ func (c *cluster) memberOf(n *node) *overlaydv1.Node {
 	return nil
 }
 
+var errNoLeader = errors.New("the Swarm has no leader: check `docker node ls`, and run the command again")
+
 // readEngine fails unless the engine can answer for its Swarm.
 func (m *Migration) readEngine(ctx context.Context) (engine, error) {
 	var info struct{ Swarm engine }
@@ -115,7 +134,7 @@ func (m *Migration) readEngine(ctx context.Context) (engine, error) {
 	case !info.Swarm.ControlAvailable:
 		return engine{}, errors.New("this host is not a manager of a Swarm: run the command on one")
 	case !m.Docker.HasLeader(ctx):
-		return engine{}, errors.New("the Swarm has no leader: check `docker node ls`, and run the command again")
+		return engine{}, errNoLeader
 	}
 	return info.Swarm, nil
 }
@@ -125,15 +144,39 @@ func (m *Migration) read(ctx context.Context) (*snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
+	s, err := m.readSwarm(ctx, e)
+	if err != nil {
+		return nil, err
+	}
+	s.cluster = m.readCluster(ctx, s.configs)
+	return s, nil
+}
+
+// readSwarm leaves out overlayd's side. It reads the tasks after their services, so they are at least as new.
+func (m *Migration) readSwarm(ctx context.Context, e engine) (_ *snapshot, err error) {
 	s := &snapshot{engine: e}
 	var tasks []task
-	for path, list := range map[string]any{
-		"/nodes": &s.nodes, "/networks": &s.networks, "/services": &s.services, "/configs": &s.configs,
-		"/tasks?" + dockerapi.Filters(map[string][]string{"runtime": {"container", "attachment", ""}}): &tasks,
+	for _, list := range []struct {
+		path string
+		into any
+	}{
+		{"/configs", &s.configs},
+		{"/networks", &s.networks},
+		{"/services", &s.services},
+		{"/tasks?" + dockerapi.Filters(map[string][]string{"runtime": {"container", "attachment", ""}}), &tasks},
+		{"/nodes", &s.nodes},
 	} {
-		if err := m.Docker.Get(ctx, path, list); err != nil {
+		if err := m.Docker.Get(ctx, list.path, list.into); err != nil {
 			return nil, fmt.Errorf("read the Swarm: %w", err)
 		}
+	}
+	// A manager without a leader answers from a store that may be old, and lists only its engine's networks.
+	if !slices.ContainsFunc(s.nodes, func(n node) bool { return n.ManagerStatus.Leader }) {
+		return nil, errNoLeader
+	}
+	s.ledger, err = parseLedger(findConfig(s.configs, marks.Ledger))
+	if err != nil {
+		return nil, err
 	}
 	slices.SortFunc(s.services, func(a, b *service) int { return cmp.Compare(a.Spec.Name, b.Spec.Name) })
 	byService := map[string][]task{}
@@ -143,7 +186,6 @@ func (m *Migration) read(ctx context.Context) (*snapshot, error) {
 	for _, x := range s.services {
 		x.tasks = byService[x.ID]
 	}
-	s.cluster = m.readCluster(ctx, s.configs)
 	return s, m.readContainers(ctx, s, byService[""])
 }
 
@@ -184,19 +226,31 @@ func (m *Migration) readContainers(ctx context.Context, s *snapshot, attachments
 	for _, id := range slices.Sorted(maps.Keys(found)) {
 		c := found[id]
 		if c.local {
-			var details inspection
-			if err := m.Docker.Get(ctx, "/containers/"+id+"/json", &details); dockerapi.IsNotFound(err) {
-				continue
-			} else if err != nil {
-				return fmt.Errorf("inspect the container %s: %w", c.name, err)
+			exists, err := m.inspect(ctx, c)
+			if err != nil {
+				return err
 			}
-			c.name, c.networks = strings.TrimPrefix(details.Name, "/"), details.NetworkSettings.Networks
-			c.mode, c.project = details.HostConfig.NetworkMode, details.Config.Labels[composeProjectLabel]
-			c.labels = details.Config.Labels
+			if !exists {
+				continue
+			}
 		}
 		s.containers = append(s.containers, c)
 	}
 	return nil
+}
+
+// inspect adds what only the container's own engine knows.
+func (m *Migration) inspect(ctx context.Context, c *container) (exists bool, err error) {
+	var details inspection
+	if err := m.Docker.Get(ctx, "/containers/"+c.id+"/json", &details); dockerapi.IsNotFound(err) {
+		return false, nil
+	} else if err != nil {
+		return false, fmt.Errorf("inspect the container %s: %w", c.name, err)
+	}
+	c.name, c.networks = strings.TrimPrefix(details.Name, "/"), details.NetworkSettings.Networks
+	c.mode, c.project = details.HostConfig.NetworkMode, details.Config.Labels[composeProjectLabel]
+	c.labels, c.running = details.Config.Labels, details.State.Running
+	return true, nil
 }
 
 func shortID(id string) string { return id[:min(len(id), 12)] }

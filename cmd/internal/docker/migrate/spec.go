@@ -31,6 +31,16 @@ func (e edit) apply(s *spec) (document, bool) {
 
 func (e edit) changes(s *spec) bool { _, changed := e.apply(s); return changed }
 
+func unchanged(*spec, document) {}
+
+// both joins two edits of different fields.
+func both(first, second edit) edit {
+	return func(s *spec, d document) {
+		first(s, d)
+		second(s, d)
+	}
+}
+
 // object returns a field that holds an object. It creates a missing one.
 func (d document) object(key string) document {
 	o, ok := d[key].(map[string]any)

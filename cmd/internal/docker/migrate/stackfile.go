@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/overlayd/overlayd/cmd/internal/docker/marks"
 	"github.com/overlayd/overlayd/internal/text/lazyregexp"
 )
 
@@ -100,8 +101,8 @@ func (p *planner) networkEntry(stack string, m *move) []string {
 	}
 	labels := maps.Clone(n.Labels)
 	delete(labels, stackLabel)
-	if labels[originalLabel]+twinSuffix == n.Name {
-		delete(labels, originalLabel)
+	if labels[marks.TwinOf]+marks.TwinSuffix == n.Name {
+		delete(labels, marks.TwinOf)
 	}
 	lines = slices.Concat(lines, mapping("driver_opts", portableOptions(n)), mapping("labels", labels))
 	if subnet := subnetOf(n); subnet != "" {

@@ -48,8 +48,16 @@ func (m model) addNetwork(name, fields string) {
 		"IPAM":{"Driver":"default","Config":[{"Subnet":"10.0.%d.0/24"}]},%s}`, name, len(m.networks), fields)))
 }
 
-// addService merges JSON objects into the spec of a service with two replicas. A name with an underscore belongs to a stack.
 func (m model) addService(name, networks string, more ...string) *service {
+	s := &service{ID: name}
+	m.setSpec(s, m.specOf(name, networks, more...))
+	m.replaceTasks(s)
+	m.services = append(m.services, s)
+	return s
+}
+
+// specOf merges JSON objects into the spec of a service with two replicas. A name with an underscore belongs to a stack.
+func (m model) specOf(name, networks string, more ...string) document {
 	stack, short, inStack := strings.Cut(name, "_")
 	var list []string
 	for _, n := range strings.Fields(networks) {
@@ -62,11 +70,7 @@ func (m model) addService(name, networks string, more ...string) *service {
 	for _, fields := range more {
 		merge(d, (&spec{raw: []byte("{" + fields + "}")}).document())
 	}
-	s := &service{ID: name}
-	m.setSpec(s, d)
-	m.replaceTasks(s)
-	m.services = append(m.services, s)
-	return s
+	return d
 }
 
 // addServices adds them in the order of their names, as a snapshot has them.
@@ -94,6 +98,7 @@ func (m model) setSpec(s *service, d document) {
 func (m model) newTask(s *service, node string) task {
 	t := task{ServiceID: s.ID, NodeID: node, DesiredState: "running"}
 	t.Status.State, t.Spec.Networks = "running", s.Spec.networks()
+	t.Spec.ContainerSpec, _ = json.Marshal(s.Spec.document().object("TaskTemplate")["ContainerSpec"])
 	for _, x := range providerSettings(&s.Spec) {
 		t.ID = x.network // a task of Traefik keeps the setting with which it started
 	}
@@ -124,6 +129,9 @@ func (m model) advance(o Options) bool {
 	i := slices.IndexFunc(p.Steps, func(s Step) bool { return s.Action != Check })
 	if i < 0 {
 		return false
+	}
+	if step := p.Steps[i]; step.moved != nil && step.Name == "shop_db" && step.service.Spec.writesLocalData() && !slices.Equal(step.pause, []string{"h2"}) {
+		m.t.Fatal("the database may restart on another node")
 	}
 	switch step, s := p.Steps[i], p.Steps[i].service; {
 	case step.Action == Create:

@@ -51,7 +51,7 @@ func TestRollbackOfFailingServicesBeginsWithServers(t *testing.T) {
 	web := m.addService("web", "edge", containerSpec(`"Env":["DB=db"]`))
 	m.finish(forward)
 	web.tasks[0].Status.State = "failed"
-	if got := steps(plan(m.snapshot, back)); !strings.HasPrefix(got, "constrain db, attach db, attach web") {
+	if got := steps(plan(m.snapshot, back)); !strings.HasPrefix(got, "attach db, attach web") {
 		t.Errorf("the rollback is %s", got)
 	}
 }

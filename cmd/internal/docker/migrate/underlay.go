@@ -8,7 +8,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
@@ -17,17 +16,12 @@ import (
 	"github.com/overlayd/overlayd/internal/kernel/route"
 )
 
-// doctorTime bounds the question for the firewalls of all nodes.
-const doctorTime = time.Minute
-
 // underlay is what the hosts do with the traffic of both drivers. Reading it takes seconds.
 type underlay struct {
 	peers   []netip.Addr          // Docker's VXLAN addresses of the nodes that share a network with this one
 	devices map[netip.Addr]string // by which this host reaches each address of a node, or on which it has that address
 
-	filters    []*overlaydv1.Finding // about rules that treat the two routing meshes differently
-	checked    []string              // the members whose firewalls were searched for such rules
-	filtersErr error
+	examination
 }
 
 func (m *Migration) readUnderlay(ctx context.Context, s *snapshot) (*underlay, error) {
@@ -48,8 +42,9 @@ func (m *Migration) readUnderlay(ctx context.Context, s *snapshot) (*underlay, e
 	}
 	maps.Copy(u.devices, ownAddresses())
 	publishes := slices.ContainsFunc(s.services, func(x *service) bool { return len(x.Spec.meshPorts()) > 0 })
-	if publishes && s.cluster.err == nil {
-		u.filters, u.checked, u.filtersErr = m.readFilters(ctx)
+	needsPaths := !m.Rollback && len(s.workingMembers()) > 1
+	if (publishes || needsPaths) && s.cluster.err == nil {
+		u.examination = m.examine(ctx, s)
 	}
 	return u, nil
 }
@@ -76,18 +71,6 @@ func ownAddresses() map[netip.Addr]string {
 		}
 	}
 	return out
-}
-
-// readFilters asks the daemons, because only they can read the firewalls of the other nodes.
-func (m *Migration) readFilters(ctx context.Context) (filters []*overlaydv1.Finding, checked []string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, doctorTime)
-	defer cancel()
-	res, err := m.Cluster.Diagnose(ctx, &overlaydv1.DiagnoseRequest{Cluster: true, Test: true, Mesh: true})
-	if err != nil {
-		return nil, nil, err
-	}
-	filters = slices.DeleteFunc(res.Findings, func(f *overlaydv1.Finding) bool { return f.Check != "mesh_filter" })
-	return filters, res.Mesh.GetNodes(), nil
 }
 
 // comparePaths checks that both drivers send between the nodes by the same interfaces.
@@ -224,8 +207,8 @@ func (p *planner) comparePortFilters() {
 		return
 	}
 	holds := "the nodes' firewalls decide who reaches the published ports of " + namesOf(publishers)
-	if p.underlay.filtersErr != nil {
-		p.changes(portsKind, "unknown", holds, "overlayd cannot read them ("+api.Message(p.underlay.filtersErr)+")",
+	if p.underlay.err != nil {
+		p.changes(portsKind, "unknown", holds, "overlayd cannot read them ("+api.Message(p.underlay.err)+")",
 			"see `overlayctl doctor --cluster`")
 		return
 	}

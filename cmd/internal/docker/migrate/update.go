@@ -23,11 +23,11 @@ func (m *Migration) update(ctx context.Context, step *Step) error {
 	if step.moved != nil {
 		m.report(map[Action]string{Attach: "Attaching %s.", Switch: "Switching %s.", Detach: "Detaching %s."}[step.Action], step.Name)
 	}
-	before, after, err := m.write(ctx, step.service.ID, step.edit, step.moved != nil)
+	before, after, err := m.writeHeld(ctx, step, step.edit, step.moved)
 	if err == nil && step.moved != nil {
 		err = m.converge(ctx, step.service.ID, step.edit, step.moved)
 		if err != nil && !dockerapi.IsNotFound(err) && ctx.Err() == nil {
-			return fmt.Errorf("the service %s did not converge, because %w; %s", step.Name, err, m.undo(ctx, before, after))
+			return fmt.Errorf("the service %s did not converge, because %w; %s", step.Name, err, m.undo(ctx, step, before, after))
 		}
 	}
 	switch {
@@ -40,7 +40,7 @@ func (m *Migration) update(ctx context.Context, step *Step) error {
 			Attach: "%s runs on both networks.", Detach: "%s has moved.", Rerun: "The job %s has moved, and runs again.",
 			Relabel: "Traefik's label of %s names the new network.", Unlabel: "Removed the temporary label of %s.",
 			Switch: "%s has moved.", Suspend: "%s has no label for Traefik's network until Traefik has moved.",
-			Constrain: "%s stays on its nodes.", Release: "Removed the temporary constraints of %s.",
+			Release: "Removed the temporary constraints of %s.",
 		}[step.Action], step.Name)
 	}
 	return nil
@@ -63,6 +63,30 @@ func (m *Migration) yield(ctx context.Context, id string) {
 		}
 		return !s.updating() || time.Since(progressed) > min(m.Timeout, settleTime)+s.Spec.update().Delay
 	})
+}
+
+// writeHeld is write for a step. If the edit replaces tasks, it pauses the step's nodes until each task with the change has its node.
+func (m *Migration) writeHeld(ctx context.Context, step *Step, e edit, changed func(*task) bool) (before, after *service, err error) {
+	id := step.service.ID
+	if changed == nil {
+		return m.write(ctx, id, e, false)
+	}
+	if err := m.pauseOnly(ctx, step.pause); err != nil {
+		return nil, nil, err
+	}
+	if len(step.pause) == 0 {
+		return m.write(ctx, id, e, true)
+	}
+	before, after, err = m.write(context.WithoutCancel(ctx), id, e, true)
+	if err == nil {
+		u := after.Spec.update()
+		limit := time.Duration(max(1, after.replicas())) * (m.Timeout + u.Delay)
+		m.awaitPlacement(ctx, id, limit, func(s *service) bool {
+			hasEnded := s.paused() || e.changes(&s.Spec) && !s.updating() // the Swarm has rolled it back, or somebody has deployed it
+			return hasEnded || s.count(func(t *task) bool { return t.placed() && changed(t) }) >= s.replicas()
+		})
+	}
+	return before, after, errors.Join(err, m.pauseOnly(context.WithoutCancel(ctx), nil))
 }
 
 // write edits the current spec of a service, and returns the service before and after that. resume continues a paused update.
@@ -130,8 +154,10 @@ func judge(s *service, e edit, moved func(*task) bool) (final bool, err error) {
 		return !s.updating(), errors.New("the Swarm rolled its update back" + s.lastFailure())
 	case e.changes(&s.Spec):
 		return true, errors.New("something else has changed its networks back")
+	case s.paused():
+		return true, errors.New("its update is paused" + s.lastFailure())
 	case s.unsettled() != nil:
-		return s.paused(), s.unsettled()
+		return false, s.unsettled()
 	}
 	if n := s.count(func(t *task) bool { return t.active() && !moved(t) }); n > 0 {
 		return false, fmt.Errorf("%d of its tasks still have the previous networks", n)
@@ -141,23 +167,23 @@ func judge(s *service, e edit, moved func(*task) bool) (final bool, err error) {
 
 // undo restores a spec unless another update has followed, and describes the result. It uses the service's update order, which a
 // rollback of the Swarm would not.
-func (m *Migration) undo(ctx context.Context, before, after *service) string {
+func (m *Migration) undo(ctx context.Context, step *Step, before, after *service) string {
 	name := before.Spec.Name
 	advice := "see `docker service ps --no-trunc " + name + "`"
-	restored := false
-	restore := func(s *spec, d document) {
-		restored = bytes.Equal(s.raw, after.Spec.raw) && !bytes.Equal(s.raw, before.Spec.raw)
-		if restored {
+	if bytes.Equal(before.Spec.raw, after.Spec.raw) {
+		return advice
+	}
+	var now service
+	if err := m.Docker.Get(ctx, "/services/"+before.ID, &now); err == nil && !bytes.Equal(now.Spec.raw, after.Spec.raw) {
+		return advice
+	}
+	m.report("%s did not converge. Restoring its previous spec.", name)
+	previous := func(s *spec, d document) {
+		if bytes.Equal(s.raw, after.Spec.raw) {
 			clear(d)
 			maps.Copy(d, before.Spec.document())
 		}
 	}
-	if _, _, err := m.write(ctx, before.ID, restore, false); err != nil {
-		return fmt.Sprintf("its previous spec could not be restored (%v): %s", err, advice)
-	} else if !restored {
-		return advice
-	}
-	m.report("%s did not converge. Restoring its previous spec.", name)
 	asBefore := func(t *task) bool {
 		for _, at := range slices.Concat(before.Spec.networks(), after.Spec.networks()) {
 			if t.on(at.Target) != before.Spec.on(at.Target) {
@@ -166,7 +192,10 @@ func (m *Migration) undo(ctx context.Context, before, after *service) string {
 		}
 		return true
 	}
-	if err := m.converge(ctx, before.ID, func(*spec, document) {}, asBefore); err != nil {
+	if _, _, err := m.writeHeld(ctx, step, previous, asBefore); err != nil {
+		return fmt.Sprintf("its previous spec could not be restored (%v): %s", err, advice)
+	}
+	if err := m.converge(ctx, before.ID, unchanged, asBefore); err != nil {
 		return fmt.Sprintf("it has its previous spec again, but %v: %s", err, advice)
 	}
 	return "it runs with its previous spec again: " + advice

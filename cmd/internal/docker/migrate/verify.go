@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -20,11 +21,12 @@ import (
 var ErrNotKept = errors.New("the services have moved, but not all is as before")
 
 // observation is what the running system shows of the invariants. It lacks what cannot be seen from this host.
+// A record stores its exported fields.
 type observation struct {
 	networks  []string          // the names of the destinations
 	homes     map[string]string // by service; see service.homes
-	answers   map[string]answer // by a description of the port
-	encrypted map[string]bool   // by a description of the network
+	Answers   map[string]answer // by a description of the port
+	Encrypted map[string]bool   // by a description of the network
 }
 
 // side is the sources or the destinations of the moves.
@@ -34,7 +36,7 @@ const sources, destinations side = false, true
 
 // observe looks at one side of the moves.
 func (m *Migration) observe(ctx context.Context, p *planner, at side) (*observation, error) {
-	o := &observation{homes: map[string]string{}, answers: map[string]answer{}, encrypted: map[string]bool{}}
+	o := &observation{homes: map[string]string{}, Answers: map[string]answer{}, Encrypted: map[string]bool{}}
 	for _, x := range p.moves {
 		o.networks = append(o.networks, x.to.Name)
 	}
@@ -52,8 +54,8 @@ func (m *Migration) observe(ctx context.Context, p *planner, at side) (*observat
 		if at == sources {
 			x.from, x.to = x.to, x.from
 		}
-		o.encrypted[subject] = p.isEncrypted(&x.to)
-		err := m.probeTasks(ctx, p.targets(&x), subject, o.answers)
+		o.Encrypted[subject] = p.isEncrypted(&x.to)
+		err := m.probeTasks(ctx, p.targets(&x), subject, o.Answers)
 		if err != nil {
 			return nil, fmt.Errorf("the tasks on %s cannot be probed: %w", x.to.Name, err)
 		}
@@ -132,7 +134,7 @@ func (m *Migration) observeMesh(ctx context.Context, p *planner, onOverlayd bool
 		for _, x := range s.Spec.meshPorts() {
 			if x.Protocol == "tcp" && x.PublishedPort != 0 {
 				subject := fmt.Sprintf("the published port %d of %s", x.PublishedPort, s.Spec.Name)
-				o.answers[subject] = dial(ctx, netip.AddrPortFrom(host, x.PublishedPort))
+				o.Answers[subject] = dial(ctx, netip.AddrPortFrom(host, x.PublishedPort))
 			}
 		}
 	}
@@ -144,7 +146,7 @@ func (m *Migration) observeMesh(ctx context.Context, p *planner, onOverlayd bool
 	if onOverlayd {
 		encrypted = p.cluster.ingress().GetEncrypted()
 	}
-	o.encrypted["the routing mesh"] = encrypted
+	o.Encrypted["the routing mesh"] = encrypted
 }
 
 // losses lists what was true in one observation, and is seen to be false in a later one. It also returns how much it has compared.
@@ -159,19 +161,19 @@ func losses(before, after *observation) (lost []string, compared int) {
 			lost = append(lost, fmt.Sprintf("%s has its data or host ports on %s, and runs on %s", name, before.homes[name], now))
 		}
 	}
-	for _, subject := range slices.Sorted(maps.Keys(before.answers)) {
-		now, seen := after.answers[subject]
-		if !seen || before.answers[subject] == silent {
+	for _, subject := range slices.Sorted(maps.Keys(before.Answers)) {
+		now, seen := after.Answers[subject]
+		if !seen || before.Answers[subject] == silent {
 			continue
 		}
 		compared++
-		if now < before.answers[subject] {
+		if now < before.Answers[subject] {
 			lost = append(lost, subject+" answered before, and does not now")
 		}
 	}
-	for _, subject := range slices.Sorted(maps.Keys(before.encrypted)) {
-		now, seen := after.encrypted[subject]
-		if !seen || !before.encrypted[subject] {
+	for _, subject := range slices.Sorted(maps.Keys(before.Encrypted)) {
+		now, seen := after.Encrypted[subject]
+		if !seen || !before.Encrypted[subject] {
 			continue
 		}
 		compared++
@@ -184,21 +186,41 @@ func losses(before, after *observation) (lost []string, compared int) {
 
 // verify compares the running system with how it was before the move. It waits for tasks that are still starting.
 func (m *Migration) verify(ctx context.Context, before *observation) error {
+	err := m.compare(ctx, min(m.Timeout, settleTime), before, func(s *snapshot) (*observation, error) {
+		p := m.plannerAfterwards(s, before.networks)
+		if !m.Rollback {
+			if err := m.checkAllRegistered(ctx, p); err != nil {
+				return nil, err
+			}
+		}
+		return m.observe(ctx, p, destinations)
+	})
+	if err != nil {
+		return cmp.Or(ctx.Err(), fmt.Errorf("%w: %w; run `overlayctl doctor --cluster`", ErrNotKept, err))
+	}
+	return nil
+}
+
+func (m *Migration) checkAllRegistered(ctx context.Context, p *planner) error {
+	for _, x := range p.moves {
+		if err := m.checkRegistered(ctx, x.to.Name, p.targets(&x)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+type observer func(*snapshot) (*observation, error)
+
+// compare observes the system until it has lost nothing since an earlier observation, or for a limit.
+func (m *Migration) compare(ctx context.Context, limit time.Duration, before *observation, observe observer) error {
 	compared := 0
-	err := retry(ctx, min(m.Timeout, settleTime), func() error {
+	err := retry(ctx, limit, func() error {
 		s, err := m.read(ctx)
 		if err != nil {
 			return err
 		}
-		p := m.plannerAfterwards(s, before.networks)
-		if !m.Rollback {
-			for _, x := range p.moves {
-				if err := m.checkRegistered(ctx, x.to.Name, p.targets(&x)); err != nil {
-					return err
-				}
-			}
-		}
-		after, err := m.observe(ctx, p, destinations)
+		after, err := observe(s)
 		if err != nil {
 			return err
 		}
@@ -209,13 +231,10 @@ func (m *Migration) verify(ctx context.Context, before *observation) error {
 		}
 		return nil
 	})
-	if err != nil {
-		return cmp.Or(ctx.Err(), fmt.Errorf("%w: %w; run `overlayctl doctor --cluster`", ErrNotKept, err))
-	}
-	if compared > 0 {
+	if err == nil && compared > 0 {
 		m.report("Compared with the start: no port, place of data or encryption that this host can see has changed (%d checked).", compared)
 	}
-	return nil
+	return err
 }
 
 // plannerAfterwards has a move to each of some networks. It does without the sources, which a rollback has removed.

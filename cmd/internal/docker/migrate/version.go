@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -31,6 +32,21 @@ func (p *planner) warnOfVersion() {
 	if len(names) > 0 {
 		p.warn("The labels of %s will raise the cluster version from %d to %d. After that, %s.",
 			strings.Join(names, ", "), raise.From, raise.To, raise.Effect())
+	}
+}
+
+// warnOfOverlaps covers the networks that keep a subnet which contains a node, or overlaps a network of the cluster.
+func (p *planner) warnOfOverlaps() {
+	raise := clusterversion.Raise{From: p.cluster.version, To: convert.MeshRules} // overlapping subnets have the same version
+	if p.Rollback || raise.From == 0 || raise.From >= raise.To {
+		return
+	}
+	taken := p.cluster.takenAddresses()
+	for _, m := range p.moves {
+		if slices.ContainsFunc(m.to.Subnets(), func(s netip.Prefix) bool { return slices.ContainsFunc(taken, s.Overlaps) }) {
+			p.warn("The subnet of %s contains a node or overlaps a network of overlayd, which will raise the cluster version "+
+				"from %d to %d. After that, %s.", m.to.Name, raise.From, raise.To, raise.Effect())
+		}
 	}
 }
 

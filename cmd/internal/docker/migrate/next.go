@@ -1,0 +1,204 @@
+package migrate
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+
+	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
+)
+
+// attempt is one try to bring a group to a driver. A move, its resumption and its undoing differ only in the driver.
+type attempt struct {
+	options   Options
+	driver    string
+	created   map[string]bool // the names of the networks that it has created
+	impatient bool            // it has stalled, so services no longer wait for each other
+	jobs      bool            // all else runs, so the jobs get their specs back
+}
+
+// orders are the next changes of an attempt, in the order of their application.
+type orders struct {
+	save       *record
+	pause      []string // IDs of the only nodes that are to be paused
+	updates    []update
+	disconnect []connection
+	remove     []dockerapi.Network
+	create     []dockerapi.Network
+	connect    []connection
+
+	waiting  error    // the first reason why the attempt is not done; nil = it is
+	progress int      // grows as it gets on
+	serving  []string // IDs of the running tasks
+}
+
+// update is a change of a service.
+type update struct {
+	service *service
+	edit    edit
+	news    string // for the operator; may be empty
+	places  int    // if nodes are paused for it: the number of its tasks that have a node afterwards
+}
+
+// mover holds what next decides from, and its result.
+type mover struct {
+	*snapshot
+	*attempt
+	group *record
+	orders
+}
+
+// next returns what an attempt has to do now. The snapshot must have an unfinished move.
+func next(s *snapshot, a *attempt) *orders {
+	v := &mover{snapshot: s, attempt: a, group: s.ledger.moving}
+	if !v.replaceNetworks() {
+		return &v.orders
+	}
+	v.connect = s.missingConnections(v.group)
+	if len(v.connect) > 0 { // before the services, which could take a fixed address
+		v.wait("the container %s is not on %s", v.connect[0].container.name, v.connect[0].network.Name)
+		return &v.orders
+	}
+	v.startServices()
+	return &v.orders
+}
+
+func (v *mover) wait(format string, args ...any) {
+	if v.waiting == nil {
+		v.waiting = fmt.Errorf(format, args...)
+	}
+}
+
+// replaceNetworks reports whether all networks are as the attempt wants them. Otherwise it adds the orders that lead there.
+func (v *mover) replaceNetworks() bool {
+	var wrong, missing []dockerapi.Network
+	for _, saved := range v.group.Networks {
+		want, have := v.ledger.successor(&saved, v.driver), v.network(saved.Name)
+		switch {
+		case have == nil:
+			missing = append(missing, want)
+		case have.Driver == want.Driver && slices.Equal(have.Subnets(), want.Subnets()):
+		case have.Driver == "" && v.created[have.Name]: // the Swarm reports no driver until then
+			v.wait("the Swarm has not allocated the network %s: see the log of dockerd on the leader", have.Name)
+		default:
+			wrong = append(wrong, *have)
+		}
+	}
+	if users := v.vacate(wrong); users > 0 {
+		v.progress = -users - 2*len(v.group.Networks)
+		return false
+	}
+	v.progress = -2*len(wrong) - len(missing)
+	for _, n := range wrong {
+		v.remove = append(v.remove, n)
+		v.wait("the old network %s still exists", n.Name)
+	}
+	for _, n := range missing {
+		if other := v.overlapping(&n); other != nil {
+			v.wait("the network %s has taken the subnet of %s: remove it", other.Name, n.Name)
+			continue
+		}
+		v.create = append(v.create, n)
+		v.wait("the network %s does not exist", n.Name)
+	}
+	return v.waiting == nil
+}
+
+// overlapping returns another network of the Swarm with addresses of n, or nil.
+func (s *snapshot) overlapping(n *dockerapi.Network) *dockerapi.Network {
+	for i, other := range s.networks {
+		for _, subnet := range other.Subnets() {
+			if other.Scope == dockerapi.ScopeSwarm && slices.ContainsFunc(n.Subnets(), subnet.Overlaps) {
+				return &s.networks[i]
+			}
+		}
+	}
+	return nil
+}
+
+// vacate takes all services and containers off some networks. It returns how many of them and of their tasks are still there.
+func (v *mover) vacate(networks []dockerapi.Network) (users int) {
+	var ids []string
+	for _, n := range networks {
+		ids = append(ids, n.ID)
+	}
+	for _, s := range v.services {
+		if slices.ContainsFunc(ids, s.Spec.on) {
+			v.stopService(s, ids, "Stopping "+s.Spec.Name+".")
+			users++
+		}
+		lingering := s.count(func(t *task) bool { return t.occupies() && slices.ContainsFunc(ids, t.on) })
+		if lingering > 0 {
+			v.wait("%d tasks of %s have not stopped", lingering, s.Spec.Name)
+		}
+		users += lingering
+	}
+	for _, c := range v.containers {
+		for i, n := range networks {
+			if !c.on(n.Name) {
+				continue
+			}
+			users++
+			if !c.local {
+				v.wait("the container %s is on %s: run `docker network disconnect %[2]s %[1]s` on %s", c.name, n.Name, c.host)
+				continue
+			}
+			v.saveGuest(c)
+			v.disconnect = append(v.disconnect, connection{container: c, network: &networks[i]})
+			v.wait("the container %s is on the old network %s", c.name, n.Name)
+		}
+	}
+	return users
+}
+
+// stopService saves a service first, if the record lacks it, or if somebody has deployed it since.
+func (v *mover) stopService(s *service, networks []string, news string) {
+	v.updates = append(v.updates, update{service: s, edit: stop(networks), news: news})
+	v.wait("the service %s has not stopped", s.Spec.Name)
+	if s.Spec.isMarked() {
+		return
+	}
+	names := map[string]string{}
+	for name, id := range v.networkIDs() {
+		names[id] = name
+	}
+	now := memberOf(s, names)
+	i := slices.IndexFunc(v.group.Members, func(x member) bool { return x.ID == s.ID })
+	if i < 0 {
+		r := v.changeRecord()
+		r.Members = append(r.Members, now)
+	} else if !reflect.DeepEqual(v.group.Members[i].Spec, now.Spec) {
+		v.changeRecord().Members[i].Spec = now.Spec // its homes stay, because its tasks may be elsewhere now
+	}
+}
+
+// saveGuest adds a container that has come since the record was saved.
+func (v *mover) saveGuest(c *container) {
+	isIt := func(g guest) bool { return g.ID == c.id }
+	if slices.ContainsFunc(v.group.Guests, isIt) || v.save != nil && slices.ContainsFunc(v.save.Guests, isIt) {
+		return
+	}
+	all, r := v.guestsOf(v.group.names()), v.changeRecord()
+	r.Guests = append(r.Guests, all[slices.IndexFunc(all, isIt)])
+}
+
+// changeRecord returns the record that the orders save.
+func (v *mover) changeRecord() *record {
+	if v.save == nil {
+		r := *v.group
+		r.Members, r.Guests = slices.Clone(r.Members), slices.Clone(r.Guests)
+		v.save = &r
+	}
+	return v.save
+}
+
+// networkIDs returns the IDs that the group's networks have now, by their names.
+func (v *mover) networkIDs() map[string]string {
+	ids := map[string]string{}
+	for _, name := range v.group.names() {
+		if n := v.network(name); n != nil {
+			ids[name] = n.ID
+		}
+	}
+	return ids
+}

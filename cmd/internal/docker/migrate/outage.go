@@ -1,0 +1,74 @@
+package migrate
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+const (
+	// drainTime is Docker's pause between the decision to stop a task and its stop signal.
+	drainTime = 2 * time.Second
+	// defaultGrace is Docker's time between the stop signal and the kill.
+	defaultGrace = 10 * time.Second
+	// recreateTime allows for the removal and the creation of the networks.
+	recreateTime = 2 * time.Second
+	// longestStart limits the estimate for one service. A task that took longer has pulled its image, or waited for a node.
+	longestStart = 2 * time.Minute
+)
+
+// estimateOutage returns in seconds how long a group may be down, if its tasks stop at once, and if they have to be killed.
+func (s *snapshot) estimateOutage(r *record) (least, most int) {
+	var start time.Duration
+	ready := map[string]time.Duration{} // since the networks exist, by service
+	var readyAfter func(x *member) time.Duration
+	readyAfter = func(x *member) time.Duration {
+		of := s.service(x.ID)
+		if _, seen := ready[x.ID]; seen || of == nil {
+			return ready[x.ID]
+		}
+		ready[x.ID] = 0 // ends a cycle
+		var servers time.Duration
+		for i := range r.Members {
+			if slices.Contains(x.After, r.Members[i].ID) {
+				servers = max(servers, readyAfter(&r.Members[i]))
+			}
+		}
+		ready[x.ID] = servers + of.startTime()
+		return ready[x.ID]
+	}
+	for i, x := range r.Members {
+		if x.Serving > 0 {
+			start = max(start, readyAfter(&r.Members[i]))
+		}
+	}
+	if start == 0 { // nothing runs
+		return 0, 0
+	}
+	total := drainTime + recreateTime + start
+	return int(total.Round(time.Second).Seconds()), int((total + s.longestGrace(r)).Round(time.Second).Seconds())
+}
+
+// longestGrace returns how long the tasks of a group may take to stop.
+func (s *snapshot) longestGrace(r *record) (grace time.Duration) {
+	for _, x := range r.Members {
+		if of := s.service(x.ID); of != nil && x.Serving > 0 {
+			grace = max(grace, *cmp.Or(of.Spec.TaskTemplate.ContainerSpec.StopGracePeriod, new(defaultGrace)))
+		}
+	}
+	return grace
+}
+
+// startTime returns the least time that one of the running tasks took until it ran, which includes its first health check.
+func (s *service) startTime() time.Duration {
+	var times []time.Duration
+	for _, t := range s.tasks {
+		if t.serving() {
+			times = append(times, t.Status.Timestamp.Sub(t.CreatedAt))
+		}
+	}
+	if len(times) == 0 {
+		return time.Second
+	}
+	return min(max(slices.Min(times), time.Second), longestStart) // the two times come from the clocks of two nodes
+}

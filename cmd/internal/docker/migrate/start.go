@@ -1,0 +1,183 @@
+package migrate
+
+import (
+	"slices"
+)
+
+// starter is a member with its service as it is now.
+type starter struct {
+	*member
+	*service
+	homes []string // those of the member that still count
+}
+
+// starters leaves out the services that somebody has removed.
+func (v *mover) starters() (out []starter) {
+	for i := range v.group.Members {
+		x := &v.group.Members[i]
+		s := v.service(x.ID)
+		if s == nil {
+			continue
+		}
+		homes := x.Homes[:max(0, min(len(x.Homes), x.Spec.Replicas))]
+		if v.options.accepts(dataKind, x.Name) {
+			homes = nil
+		}
+		out = append(out, starter{x, s, homes})
+	}
+	return out
+}
+
+// startServices gives the members their specs back, once the networks exist. The tasks with homes go first, one node at a time. All
+// others start together, while no node is paused.
+func (v *mover) startServices() {
+	var held, free []starter
+	var placing *starter
+	scheduling := false // a pause now would send these tasks to one node
+	all := v.starters()
+	for i, x := range all {
+		spec := &x.service.Spec
+		placed, replicas := x.count((*task).placed), x.replicas()
+		switch {
+		case x.Job && !v.jobs:
+		case !spec.isStopped() && x.isDisplaced():
+			v.stopService(x.service, nil, "The Swarm has given a task of "+x.Name+" another node"+x.lastFailure()+". Stopping it again.")
+		case !spec.isMarked():
+			v.watch(x)
+			scheduling = scheduling || !x.Job && x.count((*task).scheduled) < v.wanted(x) && !spec.hasRestartLimit()
+		case spec.isStopped() && x.count((*task).occupies) > 0:
+			v.wait("the old tasks of %s have not stopped", x.Name)
+		case spec.isStopped() && !v.impatient && !v.serversRun(x, all):
+		case placed < replicas && replicas <= len(x.homes):
+			placing = &all[i]
+		case replicas < len(x.homes):
+			held = append(held, x)
+		default:
+			free = append(free, x)
+		}
+	}
+	if placing != nil {
+		v.keepPlacing(*placing)
+	} else if v.impatient && len(free) > 0 || scheduling && !v.impatient || !v.placeRound(held) {
+		v.startFree(free)
+	}
+	for _, x := range all {
+		if x.service.Spec.isMarked() && (!x.Job || v.jobs) {
+			v.wait("the service %s is stopped", x.Name)
+		}
+	}
+}
+
+// wanted returns how many tasks of a member have to run. A rollback does not wait for those that did not run before.
+func (v *mover) wanted(x starter) int {
+	if x.service.Spec.Mode.Replicated != nil {
+		return min(x.Serving, x.replicas())
+	}
+	return min(x.Serving, len(v.candidates(&x.service.Spec)))
+}
+
+// serversRun reports whether each service for which a member waits has a running task.
+func (v *mover) serversRun(client starter, all []starter) bool {
+	return !slices.ContainsFunc(all, func(x starter) bool {
+		return slices.Contains(client.After, x.member.ID) && x.Serving > 0 && x.count((*task).serving) == 0
+	})
+}
+
+// watch follows a service that has its spec back. It stops one again that the Swarm has given up.
+func (v *mover) watch(x starter) {
+	spec := &x.service.Spec
+	hasGivenUp := spec.hasRestartLimit() && x.count((*task).wanted) < v.wanted(x) && x.count((*task).ended) > 0
+	if !x.Job && hasGivenUp && (spec.Mode.Replicated != nil || x.lastFailure() != "") {
+		v.stopService(x.service, nil, "The Swarm does not restart "+x.Name+x.lastFailure()+". Stopping it for another try.")
+		return
+	}
+	// `docker service rollback` would stop the service again, until another update replaces its previous spec. A job would run twice.
+	if x.PreviousSpec != nil && x.PreviousSpec.isMarked() && !spec.isJob() {
+		v.updates = append(v.updates, update{service: x.service, edit: unchanged})
+		v.wait("the service %s could still be rolled back to its stop", x.Name)
+	}
+	if x.Job {
+		return
+	}
+	for _, t := range x.tasks {
+		if t.serving() {
+			v.serving = append(v.serving, t.ID)
+		}
+	}
+	running, want := x.count((*task).serving), v.wanted(x)
+	v.progress += 1 + running
+	if running < want {
+		v.wait("%d of the %d tasks of %s run%s", running, want, x.Name, x.lastFailure())
+	}
+}
+
+// isDisplaced reports whether a task has a node that is not its home. The Swarm chooses anew after each exit.
+func (x starter) isDisplaced() bool {
+	if len(x.homes) == 0 || x.replicas() > len(x.homes) { // somebody has scaled it up
+		return false
+	}
+	free := slices.Clone(x.homes)
+	for _, t := range x.placedBySlot() {
+		i := slices.Index(free, t.NodeID)
+		hasOtherSlot := x.service.Spec.hasDataBySlot() && t.Slot <= len(x.homes) && x.homes[t.Slot-1] != t.NodeID
+		if !slices.Contains(x.homes, t.NodeID) || hasOtherSlot || i < 0 && !x.updating() {
+			return true
+		}
+		if i >= 0 {
+			free = slices.Delete(free, i, i+1)
+		}
+	}
+	return false
+}
+
+// keepPlacing keeps the nodes paused for a task that has no node yet. If that lasts, it withdraws the task, so that the others can start.
+func (v *mover) keepPlacing(x starter) {
+	home := x.homes[x.replicas()-1]
+	v.pause = v.rivals(&x.service.Spec, []string{home})
+	v.wait("the Swarm has not placed a task of %s on %s%s", x.Name, v.hostnames([]string{home}), x.lastFailure())
+	if v.impatient {
+		v.stopService(x.service, nil, "")
+	}
+}
+
+// placeRound starts the next tasks of all services whose next home is the same node. It reports whether there are any.
+// The Swarm gives new tasks the lowest free slots, so each slot returns to its node.
+func (v *mover) placeRound(held []starter) bool {
+	home, placing := "", false
+	for _, x := range held {
+		spec, replicas := &x.service.Spec, x.replicas()
+		own := x.homes[replicas]
+		if v.room(x.service, own) <= x.placedOn(own) {
+			v.wait("the node %s takes no task of %s: make it active again, or pass --accept data:%[2]s to start it on any node",
+				v.hostnames([]string{own}), x.Name)
+			continue
+		}
+		if placing && own != home {
+			continue
+		}
+		home, placing = own, true
+		for replicas < len(x.homes) && x.homes[replicas] == home {
+			replicas++
+		}
+		v.pause = append(v.pause, v.rivals(spec, []string{home})...)
+		v.updates = append(v.updates, update{
+			service: x.service, edit: restoreSome(x.member.Spec, v.networkIDs(), replicas), places: replicas,
+			news: "Starting " + x.Name + " on " + v.hostnames([]string{home}) + ".",
+		})
+	}
+	return placing
+}
+
+// startFree restores the services that have no task left to place.
+func (v *mover) startFree(free []starter) {
+	for _, x := range free {
+		u := update{service: x.service, edit: restore(x.member.Spec, v.networkIDs())}
+		switch {
+		case x.Job:
+			u.news = "The job " + x.Name + " runs again."
+		case len(x.homes) == 0:
+			u.news = "Starting " + x.Name + "."
+		}
+		v.updates = append(v.updates, u)
+	}
+}
