@@ -83,6 +83,8 @@ type swarmState struct {
 	history  history
 	doubts   doubts // of the previous full list
 	now      time.Time
+
+	migration migrationState
 }
 
 // changes is the output of plan, in the order of application.
@@ -166,6 +168,7 @@ func plan(s *snapshot) *changes {
 	if s.swarm != nil {
 		planServices(s, c)
 		planSwarmNetworks(s, c)
+		planMigration(s.swarm, c)
 	}
 	if s.host != nil {
 		planNames(s, c)

@@ -16,6 +16,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
 	"github.com/overlayd/overlayd/cmd/internal/docker/driver"
 	"github.com/overlayd/overlayd/cmd/internal/docker/inventory"
+	"github.com/overlayd/overlayd/cmd/internal/docker/marks"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/internal/diagnosis/health"
@@ -193,6 +194,8 @@ func (r *Reconciler) engineChanged(e dockerapi.Event) {
 	switch {
 	case e.Type == "plugin":
 		r.engine.Notify()
+	case e.Type == "config" && e.Actor.Attributes["name"] == marks.Ledger:
+		r.wakeSwarm()
 	case e.Type == "service":
 		if !r.role.Load().ControlAvailable { // only managers get these events
 			r.roleStale.Store(true)
@@ -235,7 +238,7 @@ func (r *Reconciler) repeat(ctx context.Context, s scope) {
 
 // reportFailures updates the findings of a scope after a full pass. since holds when each check began to fail.
 func (r *Reconciler) reportFailures(s scope, failed failures, since map[*health.Check]time.Time) {
-	for _, c := range []*health.Check{s.check, networksCheck, labelsCheck} {
+	for _, c := range []*health.Check{s.check, networksCheck, labelsCheck, cutOffCheck, migrationCheck} {
 		if failed[c] == nil {
 			delete(since, c)
 			r.Agent.Health.Set(c, s.check.Name, nil)

@@ -78,6 +78,7 @@ func (r *swarmReader) list(ctx context.Context, w *swarmState, balanced bool) (e
 	if err := r.engine.Get(ctx, "/networks", &w.networks); err != nil {
 		return errNoEngine
 	}
+	w.migration = readMigration(ctx, r.engine)
 	if !r.confirmSwarm(ctx, w.id) || !r.networksComplete(ctx, w) {
 		return errNoEngine
 	}
