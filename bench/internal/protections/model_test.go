@@ -343,6 +343,13 @@ func (m *model) replace(at host, file string, from disk) {
 			delete(h.disk, name)
 		}
 	}
+	if m.rolledBack { // a replica from before the rollback follows the manager too
+		for s := range subjectCount {
+			if s.needsManager() {
+				h.disk.set(replicaFile, s, min(h.disk[replicaFile][s], m.stored[s]))
+			}
+		}
+	}
 	h.staleTable = h.staleTable || slices.Contains([]string{tableFile, underlayFile, recordFile, allFiles}, file)
 	if h.cold {
 		m.forget(at)

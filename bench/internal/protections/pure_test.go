@@ -106,6 +106,8 @@ func TestModel(t *testing.T) {
 		{"set db-policy 1; age h1 raft first; " + bothLost, toDB, either},
 		{"set db-policy 1; age h2 copy.pb first; release h2 previous; start h2", toDB, either},
 		{"set db-policy 1; stop h2; release h2 previous; start h2", toDB, denied},
+		{"set db-policy 1; stop h2; snapshot; age h1 raft first; age h2 all last; start h2", toDB, denied},
+		{"set db-policy 1; stop h2; snapshot; age h1 raft first; age h2 all last; release h2 previous; start h2", toDB, either},
 
 		{"set db-policy 1; restore first", toDB, required},
 		{"set db-policy 1; backup; set db-policy 2; restore last", toDB, denied},
