@@ -42,15 +42,14 @@ func (s *snapshot) rollsBackInPlace() bool {
 
 // planInPlace returns the groups that remain. An unfinished one comes alone, because its services are down, and nothing may delay it.
 func planInPlace(s *snapshot, o Options) *Plan {
-	p := emptyPlanner(s, o)
 	if r := s.ledger.moving; r != nil {
+		p := emptyPlanner(s, o)
 		p.addGroup(r)
 		p.out.Groups[0].Unfinished = true
 		p.warnOfGuests(r)
 		return &p.out
 	}
-	p.chooseInPlace()
-	p.index()
+	p := newPlanner(s, o)
 	for _, names := range p.groups() {
 		p.addGroup(p.recordOf(names))
 	}
@@ -267,14 +266,17 @@ func (p *planner) checkInPlace() {
 // compareHomes is compareData for a move in place, which returns each task to its own node.
 func (p *planner) compareHomes() {
 	for _, s := range p.affected {
-		if len(s.homesBySlot()) == 0 || p.accepts(dataKind, s.Spec.Name) && !s.losesSlots() {
+		if len(s.homesBySlot()) == 0 {
 			continue
 		}
-		name, hosts := s.Spec.Name, p.hostnames(s.nodes())
+		name, hosts, mounts := s.Spec.Name, p.hostnames(s.nodes()), localMounts(&s.Spec)
+		if p.accepts(dataKind, name) {
+			p.warn("You have accepted data:%s, so its tasks start on any node. They run on %s now.", name, hosts)
+			continue
+		}
 		if s.Spec.holdsHostPort() {
 			p.keeps(portsKind, name, fmt.Sprintf("%s has its host ports on %s", name, hosts))
 		}
-		mounts := localMounts(&s.Spec)
 		holds := fmt.Sprintf("%s has %s on %s", name, strings.Join(mounts, " and "), hosts)
 		if s.losesSlots() {
 			p.changes(dataKind, name, holds, "its slots have gaps, and the Swarm would number its tasks from 1",
@@ -302,8 +304,5 @@ func (p *planner) warnInPlace() {
 	}
 	for _, s := range p.affected {
 		p.warnOfAnonymousVolumes(s)
-		if len(s.homesBySlot()) > 0 && p.accepts(dataKind, s.Spec.Name) {
-			p.warn("You have accepted that the tasks of %s start on any node.", s.Spec.Name)
-		}
 	}
 }

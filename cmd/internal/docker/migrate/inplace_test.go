@@ -184,9 +184,7 @@ func (m *simulation) requests(a *attempt, o *orders) (out []func()) {
 func (m *simulation) run(o Options, budget int) bool {
 	for {
 		if m.ledger.moving == nil {
-			p := emptyPlanner(m.snapshot, o)
-			p.chooseInPlace()
-			p.index()
+			p := newPlanner(m.snapshot, o)
 			if len(p.moves) == 0 {
 				return true
 			}
@@ -283,6 +281,41 @@ func TestDeploymentDuringAMove(t *testing.T) {
 	id := m.network("edge").ID
 	if web.replicas() != 5 || !web.Spec.on(id) || late.replicas() != 1 || !late.Spec.on(id) || m.reruns != 1 {
 		t.Errorf("the job has run %d times, and the specs are %s", m.reruns, m.specs())
+	}
+}
+
+// Each of these would keep the other services down for good.
+func TestStalledAttemptStartsTheRest(t *testing.T) {
+	for name, block := range map[string]func(model){
+		"a server that needs its client":  func(m model) { m.ledger.moving.Members[1].After = []string{"db"} },
+		"a container that cannot connect": func(m model) { delete(m.containers[0].networks, "edge") },
+		"a task without a node": func(m model) {
+			d, _ := restoreSome(m.ledger.moving.Members[0].Spec, nil, 1).apply(&m.services[0].Spec)
+			m.setSpec(m.services[0], d)
+		},
+	} {
+		m := &simulation{model: newModel(t)}
+		m.addService("db", "edge", one, volume)
+		web := m.addService("web", "edge")
+		m.addContainer("tool", true)
+		m.ledger.moving = newPlanner(m.snapshot, inPlace).recordOf([]string{"edge"})
+		for _, s := range m.services {
+			d, _ := stop(nil).apply(&s.Spec)
+			m.setSpec(s, d)
+			s.tasks = nil
+		}
+		block(m.model)
+		for _, impatient := range []bool{false, true} {
+			a := &attempt{driver: overlayDriver, impatient: impatient}
+			for range 3 {
+				for _, request := range m.requests(a, next(m.snapshot, a)) {
+					request()
+				}
+			}
+			if web.isMarked() == impatient {
+				t.Errorf("%s: impatient is %v, and the spec is %s", name, impatient, web.Spec.raw)
+			}
+		}
 	}
 }
 

@@ -63,9 +63,7 @@ func (m *Migration) begin(ctx context.Context, networks []string) error {
 		if refusals := planInPlace(s, o).Refusals; len(refusals) > 0 {
 			return errors.New(strings.Join(refusals, "\n"))
 		}
-		p := emptyPlanner(s, o)
-		p.chooseInPlace()
-		p.index()
+		p := newPlanner(s, o)
 		if len(p.moves) != len(networks) {
 			return errors.New("something else has replaced a network: pause deployments")
 		}
@@ -155,7 +153,7 @@ func (m *Migration) attempt(ctx context.Context, r *record, driver string) error
 
 // finish starts the jobs, and ends the move. It fails while a service still needs the record to get its spec back.
 func (m *Migration) finish(ctx context.Context, r *record, driver string) error {
-	a := &attempt{options: m.Options, driver: driver, created: map[string]bool{}, jobs: true}
+	a := &attempt{options: m.Options, driver: driver, created: map[string]bool{}, impatient: true, jobs: true}
 	err := retry(ctx, min(m.Timeout, placeTime), func() error {
 		s, o, err := m.pass(ctx, r, a)
 		if err != nil {

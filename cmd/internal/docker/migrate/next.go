@@ -55,11 +55,13 @@ func next(s *snapshot, a *attempt) *orders {
 		return &v.orders
 	}
 	v.connect = s.missingConnections(v.group)
-	if len(v.connect) > 0 { // before the services, which could take a fixed address
-		v.wait("the container %s is not on %s", v.connect[0].container.name, v.connect[0].network.Name)
-		return &v.orders
+	for _, c := range v.connect {
+		v.wait("the container %s is not on %s", c.container.name, c.network.Name)
 	}
-	v.startServices()
+	// The containers go first, because a task could take a fixed address. One that cannot connect must not keep the services down.
+	if len(v.connect) == 0 || a.impatient {
+		v.startServices()
+	}
 	return &v.orders
 }
 

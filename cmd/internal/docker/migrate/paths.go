@@ -100,7 +100,7 @@ func (p *planner) compareReach() {
 	case len(unknown) > 0: // twins have a check of their own, and work with older nodes
 		p.warn("%s: %s.", untested, fix)
 	default:
-		p.keeps(pathKind, "tested", fmt.Sprintf("full-size packets pass between all %d nodes, also over overlayd", len(nodes)))
+		p.keeps(pathKind, "tested", fmt.Sprintf("full-size packets pass between the %d nodes, also over overlayd", len(nodes)))
 	}
 }
 

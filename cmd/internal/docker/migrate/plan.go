@@ -146,7 +146,11 @@ func plan(s *snapshot, o Options) *Plan {
 
 func newPlanner(s *snapshot, o Options) *planner {
 	p := emptyPlanner(s, o)
-	p.chooseMoves()
+	if o.InPlace {
+		p.chooseInPlace()
+	} else {
+		p.chooseMoves()
+	}
 	p.index()
 	return p
 }

@@ -58,7 +58,7 @@ func (v *mover) startServices() {
 	}
 	if placing != nil {
 		v.keepPlacing(*placing)
-	} else if v.impatient && len(free) > 0 || scheduling && !v.impatient || !v.placeRound(held) {
+	} else if v.postponesHolds(scheduling, free) || !v.placeRound(held) {
 		v.startFree(free)
 	}
 	for _, x := range all {
@@ -66,6 +66,15 @@ func (v *mover) startServices() {
 			v.wait("the service %s is stopped", x.Name)
 		}
 	}
+}
+
+// postponesHolds reports whether no node may be paused in this pass. After a stall, a task without a node no longer delays the held
+// services, and those no longer delay the free ones.
+func (v *mover) postponesHolds(scheduling bool, free []starter) bool {
+	if v.impatient {
+		return len(free) > 0
+	}
+	return scheduling
 }
 
 // wanted returns how many tasks of a member have to run. A rollback does not wait for those that did not run before.

@@ -49,6 +49,9 @@ func planMigration(w *swarmState, c *changes) {
 			"unless it still runs, finish it with `overlayctl docker migrate --in-place`, or add --rollback"))
 	}
 	for _, n := range w.migration.paused {
+		if _, marked := n.Spec.Labels[marks.Paused]; !marked || n.Spec.Availability != "pause" { // the operator may have changed it
+			continue
+		}
 		c.conflicts.add(migrationCheck, "the node "+n.Description.Hostname, errors.New("it is paused, and gets no new tasks: "+
 			"unless `overlayctl docker migrate` still runs, run it again"))
 	}

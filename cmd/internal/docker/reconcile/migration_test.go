@@ -21,6 +21,11 @@ func TestMigrationFindings(t *testing.T) {
 	ledger := func(key string) func(*swarmState) {
 		return func(w *swarmState) { w.migration.ledger = map[string]string{key: "{}"} }
 	}
+	marked := func(availability string) func(*swarmState) {
+		var n dockerapi.Node
+		n.Spec.Availability, n.Spec.Labels = availability, map[string]string{"overlayd.v1.paused-by-migration": "true"}
+		return func(w *swarmState) { w.migration.paused = []dockerapi.Node{n} }
+	}
 	for name, c := range map[string]struct {
 		change func(*swarmState)
 		want   string
@@ -31,7 +36,8 @@ func TestMigrationFindings(t *testing.T) {
 		"unfinished":       {ledger("overlayd.v1.moving"), "--in-place"},
 		"moved":            {ledger("overlayd.v1.moved.edge-overlayd"), ""},
 		"created again":    {ledger("overlayd.v1.moved.edge"), "Docker has created it again"},
-		"paused":           {func(w *swarmState) { w.migration.paused = make([]dockerapi.Node, 1) }, "gets no new tasks"},
+		"paused":           {marked("pause"), "gets no new tasks"},
+		"active again":     {marked("active"), ""},
 		"unknown":          {func(w *swarmState) { w.migration.err = errors.New("no") }, "unknown"},
 	} {
 		w := &swarmState{tasks: map[string]dockerapi.Task{}, networks: []dockerapi.Network{
