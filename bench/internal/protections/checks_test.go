@@ -199,9 +199,10 @@ func (b *bed) awaitAllowed() error {
 		}
 		absent, absentErr := b.absent()
 		held, heldErr := b.held()
-		err := errors.Join(absentErr, heldErr)
+		unlabelled, labelsErr := b.unlabelled()
+		err := errors.Join(absentErr, heldErr, labelsErr)
 		for i, f := range flows {
-			needsAbsent := func(c container) bool { return absent[c.name] && f.needs(c) }
+			needsAbsent := func(c container) bool { return (absent[c.name] || unlabelled[c.name]) && f.needs(c) }
 			excused := slices.ContainsFunc(containers, needsAbsent)
 			if b.model.mustPass(f, held...) && !excused && !b.traffic.arrivedSince(i, since) {
 				err = errors.Join(err, b.traffic.missing(i))

@@ -47,6 +47,25 @@ func heldBy(f *overlaydv1.Finding) []subject {
 	return nil
 }
 
+// unlabelled returns the containers that doctor reports as closed because their labels are lost. Only a lost table excuses that.
+func (b *bed) unlabelled() (map[string]bool, error) {
+	names := map[string]bool{}
+	var errs error
+	for _, n := range b.nodes[:stolen] {
+		if !b.model.hosts[n.host].lostTable {
+			continue
+		}
+		res, err := n.client.Diagnose(context.Background(), &overlaydv1.DiagnoseRequest{})
+		errs = errors.Join(errs, err)
+		for _, f := range res.GetFindings() {
+			if f.Cause == "cluster.policy_held.labels_lost" {
+				names[f.Arguments["container"]] = true
+			}
+		}
+	}
+	return names, errs
+}
+
 // endHolds does what the findings say: it repeats the commands that the manager has lost. One of them changes the manager's state.
 func (b *bed) endHolds() error {
 	err := inOrder(b.awaitSameHistory, b.awaitReplicas)
