@@ -41,13 +41,20 @@ func peerSymptoms(s *facts.Snapshot, d *facts.Daemon, r *report) {
 func pathTest(node string, all []*link) *overlaydv1.PathTest {
 	out := &overlaydv1.PathTest{Node: node}
 	for _, l := range all {
-		tests := l.path.Tests
-		full := slices.IndexFunc(tests, func(r pathmtu.TestResult) bool { return r.Shape == probe.ShapeVXLAN && r.Full })
+		back := func(shape probe.Shape, full bool) (came, sent bool) {
+			i := slices.IndexFunc(l.path.Tests, func(r pathmtu.TestResult) bool { return r.Shape == shape && r.Full == full })
+			return i >= 0 && l.path.Tests[i].Back > 0, i >= 0
+		}
+		plain, tested := back(probe.ShapePlain, false)
+		small, followed := back(probe.ShapeVXLAN, false)
+		plainFull, _ := back(probe.ShapePlain, true)
+		full, _ := back(probe.ShapeVXLAN, true)
+		// If only large packets of both shapes are lost, the way back may just be narrower. The peer's own test covers that.
 		switch {
-		case l.node.Name == "" || len(tests) == 0:
-		case full >= 0 && tests[full].Back > 0:
+		case l.node.Name == "" || !tested:
+		case full:
 			out.Reached = append(out.Reached, l.node.Name)
-		case full >= 0 || tests[0].Back == 0: // large packets follow only if small ones came back
+		case !plain, followed && !small, plainFull:
 			out.Lost = append(out.Lost, l.node.Name)
 		}
 	}

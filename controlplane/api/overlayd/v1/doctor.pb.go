@@ -572,7 +572,7 @@ type PathTest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`       // name
 	Reached       []string               `protobuf:"bytes,2,rep,name=reached,proto3" json:"reached,omitempty"` // names of the nodes from which they came back
-	Lost          []string               `protobuf:"bytes,3,rep,name=lost,proto3" json:"lost,omitempty"`       // names of the nodes from which they did not
+	Lost          []string               `protobuf:"bytes,3,rep,name=lost,proto3" json:"lost,omitempty"`       // names of the nodes from which they did not, unless a narrower way back explains that
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
