@@ -91,3 +91,13 @@ func TestConstraintsOfOlderRelease(t *testing.T) {
 		t.Errorf("the labels and constraints are %s", got)
 	}
 }
+
+// A task that is still stopping must not get a successor, although its node has not found the new leader yet.
+func TestTasksCountDuringAnElection(t *testing.T) {
+	m := newModel(t)
+	s := m.addService("db", "edge")
+	m.nodes[0].Status.State, m.nodes[1].Status.State = "down", "unknown"
+	if got := onLiveNodes(s.tasks, m.nodes); len(got) != 1 || got[0].NodeID != "h2" {
+		t.Errorf("the tasks are %+v", got)
+	}
+}

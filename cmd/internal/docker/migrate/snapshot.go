@@ -180,7 +180,7 @@ func (m *Migration) readSwarm(ctx context.Context, e engine) (_ *snapshot, err e
 	}
 	slices.SortFunc(s.services, func(a, b *service) int { return cmp.Compare(a.Spec.Name, b.Spec.Name) })
 	byService := map[string][]task{}
-	for _, t := range onReadyNodes(tasks, s.nodes) {
+	for _, t := range onLiveNodes(tasks, s.nodes) {
 		byService[t.ServiceID] = append(byService[t.ServiceID], t)
 	}
 	for _, x := range s.services {
@@ -189,13 +189,14 @@ func (m *Migration) readSwarm(ctx context.Context, e engine) (_ *snapshot, err e
 	return s, m.readContainers(ctx, s, byService[""])
 }
 
-// onReadyNodes drops the tasks of dead nodes, whose last reported state stays "running".
-func onReadyNodes(tasks []task, nodes []node) []task {
-	ready := map[string]bool{"": true} // not scheduled yet
+// onLiveNodes drops the tasks of dead nodes, whose last reported state stays "running". After an election, each node is "unknown"
+// until it has found the new leader. Its tasks may still run, so they count.
+func onLiveNodes(tasks []task, nodes []node) []task {
+	live := map[string]bool{"": true} // not scheduled yet
 	for _, n := range nodes {
-		ready[n.ID] = n.ready()
+		live[n.ID] = n.ready() || n.Status.State == "unknown"
 	}
-	return slices.DeleteFunc(tasks, func(t task) bool { return !ready[t.NodeID] })
+	return slices.DeleteFunc(tasks, func(t task) bool { return !live[t.NodeID] })
 }
 
 // readContainers finds the containers behind a Swarm's attachment tasks.

@@ -118,7 +118,7 @@ func (m *Migration) readService(ctx context.Context, id string) (*service, error
 	}
 	ofService := dockerapi.Filters(map[string][]string{"service": {id}})
 	err := errors.Join(m.Docker.Get(ctx, "/tasks?"+ofService, &s.tasks), m.Docker.Get(ctx, "/nodes", &nodes))
-	s.tasks = onReadyNodes(s.tasks, nodes)
+	s.tasks = onLiveNodes(s.tasks, nodes)
 	return &s, err
 }
 
