@@ -256,7 +256,7 @@ func (p *planner) checkInPlace() {
 			continue
 		}
 		var homes []string
-		if !p.accepts(dataKind, s.Spec.Name) && len(s.homesBySlot()) > 0 {
+		if len(s.homesBySlot()) > 0 && !p.abandons(&p.Options, s, s.nodes()) {
 			homes = s.nodes()
 		}
 		p.checkPlacement(s, homes, false)
@@ -270,7 +270,7 @@ func (p *planner) compareHomes() {
 			continue
 		}
 		name, hosts, mounts := s.Spec.Name, p.hostnames(s.nodes()), localMounts(&s.Spec)
-		if p.accepts(dataKind, name) {
+		if p.abandons(&p.Options, s, s.nodes()) {
 			p.warn("You have accepted data:%s, so its tasks start on any node. They run on %s now.", name, hosts)
 			continue
 		}

@@ -319,6 +319,20 @@ func TestStalledAttemptStartsTheRest(t *testing.T) {
 	}
 }
 
+func TestAcceptingDataKeepsHomesThatWork(t *testing.T) {
+	m := newModel(t)
+	m.addService("db", "edge", one, volume)
+	o := Options{InPlace: true, Accept: []string{"data"}}
+	m.ledger.moving = newPlanner(m.snapshot, o).recordOf([]string{"edge"})
+	for state, want := range map[string]string{"ready": "[h1]", "down": "[]"} {
+		m.nodes[0].Status.State = state
+		v := &mover{snapshot: m.snapshot, attempt: &attempt{options: o}, group: m.ledger.moving}
+		if got := fmt.Sprint(v.starters()[0].homes); got != want {
+			t.Errorf("h1 is %s, and the homes are %s", state, got)
+		}
+	}
+}
+
 func TestGroups(t *testing.T) {
 	m := newShop(t)
 	m.addNetwork("blog", `"Internal":true`)

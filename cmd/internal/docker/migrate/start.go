@@ -20,12 +20,18 @@ func (v *mover) starters() (out []starter) {
 			continue
 		}
 		homes := x.Homes[:max(0, min(len(x.Homes), x.Spec.Replicas))]
-		if v.options.accepts(dataKind, x.Name) {
+		if v.abandons(&v.options, s, homes) {
 			homes = nil
 		}
 		out = append(out, starter{x, s, homes})
 	}
 	return out
+}
+
+// abandons reports whether the tasks of a service may start anywhere. That needs the operator's consent, and a home that takes none.
+func (s *snapshot) abandons(o *Options, x *service, homes []string) bool {
+	isClosed := func(id string) bool { return s.room(x, id) == 0 }
+	return o.accepts(dataKind, x.Spec.Name) && slices.ContainsFunc(homes, isClosed)
 }
 
 // startServices gives the members their specs back, once the networks exist. The tasks with homes go first, one node at a time. All
@@ -47,7 +53,7 @@ func (v *mover) startServices() {
 			scheduling = scheduling || !x.Job && x.count((*task).scheduled) < v.wanted(x) && !spec.hasRestartLimit()
 		case spec.isStopped() && x.count((*task).occupies) > 0:
 			v.wait("the old tasks of %s have not stopped", x.Name)
-		case spec.isStopped() && !v.impatient && !v.serversRun(x, all):
+		case spec.isStopped() && !v.impatient && !v.serversRun(x, all): // it stays stopped for now
 		case placed < replicas && replicas <= len(x.homes):
 			placing = &all[i]
 		case replicas < len(x.homes):
@@ -96,7 +102,8 @@ func (v *mover) serversRun(client starter, all []starter) bool {
 func (v *mover) watch(x starter) {
 	spec := &x.service.Spec
 	hasGivenUp := spec.hasRestartLimit() && x.count((*task).wanted) < v.wanted(x) && x.count((*task).ended) > 0
-	if !x.Job && hasGivenUp && (spec.Mode.Replicated != nil || x.lastFailure() != "") {
+	hasFailed := spec.Mode.Replicated != nil || x.lastFailure() != "" // a global service also lists the tasks that the move has stopped
+	if !x.Job && hasGivenUp && hasFailed {
 		v.stopService(x.service, nil, "The Swarm does not restart "+x.Name+x.lastFailure()+". Stopping it for another try.")
 		return
 	}
