@@ -29,13 +29,13 @@ var runElsewhere = map[string]struct{ files, test, call string }{
 	"make package":                   {"bench/interop/*_test.go", "func TestPackage(", `"make package`},
 	"make release":                   {"bench/interop/*_test.go", "func TestMakeRelease(", `"make release`},
 	"sudo overlayctl docker protect": {"bench/internal/swarm/*_test.go", "func TestProtect(", "overlayctl docker protect"},
-	"sudo overlayctl docker migrate": {"bench/internal/swarm/*_test.go", "func TestMigrate(", "docker migrate"},
-	"sudo overlayctl docker setup":   {"bench/interop/*_test.go", "func TestComposeCreatesNetwork(", `"docker setup"`},
-	"overlayctl ui":                  {"bench/interop/*_test.go", "func TestLivePage(", `"ui"`},
-	"overlayctl bench --to NODE":     {"bench/internal/nodebench/*_test.go", "func TestBenchTo(", "bench --to"},
-	"sudo make bench":                {"bench/compare/*_test.go", "func TestOverview(", `"--overview"`},
-	"make test":                      {".ci/run", "", "\nphase make test "},
-	"sudo make e2e":                  {".ci/run", "", "\nphase make e2e "},
+	"sudo overlayctl docker migrate --in-place": {"bench/internal/swarm/*_test.go", "func TestReadmeSteps(", "--in-place --yes"},
+	"sudo overlayctl docker setup":              {"bench/interop/*_test.go", "func TestComposeCreatesNetwork(", `"docker setup"`},
+	"overlayctl ui":                             {"bench/interop/*_test.go", "func TestLivePage(", `"ui"`},
+	"overlayctl bench --to NODE":                {"bench/internal/nodebench/*_test.go", "func TestBenchTo(", "bench --to"},
+	"sudo make bench":                           {"bench/compare/*_test.go", "func TestOverview(", `"--overview"`},
+	"make test":                                 {".ci/run", "", "\nphase make test "},
+	"sudo make e2e":                             {".ci/run", "", "\nphase make e2e "},
 }
 
 var inlineCommand = regexp.MustCompile("`((?:sudo|make|go|docker|kubectl|(?:bin/)?overlay(?:ctl|d))\\s[^`]+)`")
