@@ -39,8 +39,8 @@ func (a *app) dockerMigrateCommand() *cobra.Command {
 		Use:   "migrate [NETWORK...]",
 		Short: "Move a Swarm's services from Docker's overlay to overlayd",
 		Long: `With --in-place, migrate creates each overlay network again on overlayd, with
-its name, subnet, labels and options. It stops the services of one group of
-networks at a time, and gives them their specs back. No stack file changes.
+its name, subnet, labels, encryption and MTU. It stops the services of one group
+of networks at a time, and gives them their specs back. No stack file changes.
 It undoes a group whose services do not come back.
 
 Without that flag, each network gets a twin with another name and subnet. The
