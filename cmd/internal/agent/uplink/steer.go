@@ -22,13 +22,13 @@ var steerCheck = &health.Check{
 type steerer struct {
 	host      *host
 	scope     *route.Scope
-	own       []netip.Addr // the addresses of this node that the host has
-	byDefault []netip.Addr // record.ByDefault
+	own       []netip.Addr        // the addresses of this node that the host has
+	byDefault map[netip.Addr]bool // record.ByDefault
 }
 
 // newSteerer returns the steerer of a node with these addresses. r may be nil.
 func newSteerer(h *host, r *record, scope *route.Scope, addresses []netip.Addr) *steerer {
-	s := &steerer{host: h, scope: scope}
+	s := &steerer{host: h, scope: scope, byDefault: map[netip.Addr]bool{}}
 	for _, a := range addresses {
 		d := h.holding(a)
 		if d != nil && (!d.carries() || scope.Allows(d.Name, a)) {
@@ -36,7 +36,9 @@ func newSteerer(h *host, r *record, scope *route.Scope, addresses []netip.Addr) 
 		}
 	}
 	if r != nil {
-		s.byDefault = r.ByDefault
+		for _, peer := range r.ByDefault {
+			s.byDefault[peer] = true
+		}
 	}
 	return s
 }
@@ -75,7 +77,7 @@ func (s *steerer) plan(peers []netip.Addr) (routes []route.Steered, byDefault []
 		if peer.Zone() != "" {
 			continue // the address names its interface
 		}
-		usesDefault := slices.Contains(s.byDefault, peer)
+		usesDefault := s.byDefault[peer]
 		var outside *device
 		var better netip.Prefix
 		// Control connections are bound to no address, and VXLAN to this node's.
