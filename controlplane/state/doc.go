@@ -23,8 +23,8 @@
 // for Since and must not be modified.
 //
 // Memory: an endpoint is a fixed record of 128 bytes, its name, and a pointer in each of three B-trees and two to four
-// hash tables. TestMemoryPerEndpoint logs the total: about 200 bytes for an endpoint with a name and one address, or
-// 200 MB for a million.
+// hash tables. TestMemoryPerEndpoint logs the total: about 250 bytes for an endpoint with a name and one address, or
+// 250 MB for a million.
 //
 // The package starts no goroutines and does I/O only on the readers and writers passed to it. From this module it
 // imports only the generated messages and the basic dataplane types (addr, mtu).

@@ -40,6 +40,7 @@ type partReader struct {
 	sum   hash.Hash
 	parts uint64 // parts read so far
 	place int
+	buf   []byte // holds the last part
 }
 
 func newPartReader(r io.Reader) *partReader {
@@ -51,17 +52,17 @@ func damaged(format string, args ...any) error {
 	return fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), ErrDamaged)
 }
 
-// raw returns the next part with its length.
+// raw returns the next part with its length. The next call overwrites it.
 func (p *partReader) raw() (part, body []byte, err error) {
 	size, err := p.size()
 	if err != nil {
 		return nil, nil, err
 	}
-	part = protowire.AppendVarint(nil, size)
-	start := len(part)
-	part = append(part, make([]byte, size)...)
-	_, err = io.ReadFull(p.r, part[start:])
-	return part, part[start:], err
+	p.buf = protowire.AppendVarint(p.buf[:0], size)
+	start := len(p.buf)
+	p.buf = append(p.buf, make([]byte, size)...)
+	_, err = io.ReadFull(p.r, p.buf[start:])
+	return p.buf, p.buf[start:], err
 }
 
 // size reads the length of the next part.
