@@ -5,7 +5,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
-	"sync/atomic"
+	"sync"
 )
 
 const (
@@ -14,7 +14,7 @@ const (
 	// pointers, and forwarding does not allocate.
 	gcPercent = 25
 	// startGCPercent applies until the daemon is ready. Nearly all that a start allocates stays, so collecting early would be wasted.
-	startGCPercent = 100
+	startGCPercent = 400
 	// leastGarbage is how many bytes a small heap may grow between two collections. Each has a fixed cost, and with gcPercent
 	// alone they take a fifth of the CPU time of a daemon that follows a busy cluster.
 	leastGarbage = 8 << 20
@@ -23,7 +23,11 @@ const (
 )
 
 // collector adjusts GOGC to the size of the heap.
-type collector struct{ ready atomic.Bool }
+type collector struct {
+	mu      sync.Mutex
+	ready   bool
+	percent int // the value that was last set
+}
 
 // tuneCollector starts to adjust GOGC after each collection, unless the variable is set. It returns the function that ends the start.
 func tuneCollector() (ready func()) {
@@ -31,19 +35,34 @@ func tuneCollector() (ready func()) {
 		return func() {}
 	}
 	c := new(collector)
-	c.adjust(0)
-	return func() { c.ready.Store(true) }
+	c.follow()
+	return c.endStart
 }
 
-// adjust sets GOGC unless it has the right value, which is percent. It runs again after the next collection.
-func (c *collector) adjust(percent int) {
+// follow adjusts GOGC now, and again after each collection.
+func (c *collector) follow() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.adjust()
+	runtime.AddCleanup(new(*byte), (*collector).follow, c)
+}
+
+// endStart does not wait for the next collection, because the heap could grow to several times its size until then.
+func (c *collector) endStart() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.ready = true
+	c.adjust()
+}
+
+// adjust sets GOGC unless it has the right value. c.mu is held.
+func (c *collector) adjust() {
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	metrics.Read(live)
-	if wanted := gcPercentFor(live[0].Value.Uint64(), c.ready.Load()); wanted != percent {
-		percent = wanted
-		debug.SetGCPercent(percent)
+	if wanted := gcPercentFor(live[0].Value.Uint64(), c.ready); wanted != c.percent {
+		c.percent = wanted
+		debug.SetGCPercent(wanted)
 	}
-	runtime.AddCleanup(new(*byte), c.adjust, percent)
 }
 
 // gcPercentFor returns GOGC for a heap of so many live bytes. It is a multiple of gcPercent, because each change stops the world.

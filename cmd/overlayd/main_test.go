@@ -431,7 +431,7 @@ func TestGarbageIsLimited(t *testing.T) {
 		live  uint64
 		ready bool
 		want  int
-	}{{0, false, 200}, {8 << 20, true, 100}, {15 << 20, true, 50}, {200 << 20, false, 100}, {200 << 20, true, 25}} {
+	}{{0, true, 200}, {8 << 20, true, 100}, {15 << 20, true, 50}, {200 << 20, false, 400}, {200 << 20, true, 25}} {
 		if got := gcPercentFor(c.live, c.ready); got != c.want {
 			t.Errorf("%d live bytes, ready %v: %d percent, want %d", c.live, c.ready, got, c.want)
 		}
@@ -442,5 +442,15 @@ func TestGarbageIsLimited(t *testing.T) {
 	tuneCollector()()
 	if got := debug.SetGCPercent(stated); got != stated {
 		t.Errorf("with GOGC=80: %d percent", got)
+	}
+}
+
+// TestGarbageIsLimitedOnceReady checks that the end of the start lowers GOGC without a collection.
+func TestGarbageIsLimitedOnceReady(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(startGCPercent))
+	c := &collector{percent: startGCPercent}
+	c.endStart()
+	if got := debug.SetGCPercent(startGCPercent); got > mostGCPercent {
+		t.Errorf("GOGC is %d after the start, want at most %d", got, mostGCPercent)
 	}
 }
