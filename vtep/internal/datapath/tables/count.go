@@ -105,7 +105,11 @@ func (t *Tables) countPeers() {
 			if counted == nil {
 				continue
 			}
-			fresh, fate := counted.advanceTo(t.peerValues[i*cores:][:cores]), forward.Fate{Net: nowhere, VTEP: fdb.VTEPID(key - 1)}
+			fresh := counted.advanceTo(t.peerValues[i*cores:][:cores])
+			if fresh == (counts{}) {
+				continue // most peers of a large cluster are idle
+			}
+			fate := forward.Fate{Net: nowhere, VTEP: fdb.VTEPID(key - 1)}
 			t.cfg.Tables.CountLeft(&fate, int(fresh.Out.Frames), int(fresh.Out.Bytes))
 			t.cfg.Tables.CountArrived(&fate, forward.Pair{}, int(fresh.In.Frames), int(fresh.In.Bytes), t.cfg.Now())
 		}
