@@ -110,6 +110,7 @@ func (t *table) print() {
 }
 
 // BenchmarkScale measures what one worker costs. NODES is the size of the largest real cluster, and WINDOW the seconds for each rate.
+// An idle Go program collects garbage every two minutes, so a shorter window has too much of that cost or none of it.
 func BenchmarkScale(b *testing.B) {
 	figures := &table{cells: map[[2]string]string{}}
 	defer figures.print()
@@ -136,7 +137,7 @@ func BenchmarkScale(b *testing.B) {
 
 // measure fills one column. w is nil without simulated peers.
 func measure(c *cluster, w *crowd, set func(row, format string, value float64)) {
-	window := time.Duration(hosttest.Setting(c.t, "WINDOW", 60)) * time.Second
+	window := time.Duration(hosttest.Setting(c.t, "WINDOW", 120)) * time.Second
 	c.attach()
 	c.settle()
 	h := c.hosts[len(c.hosts)-1]
@@ -155,7 +156,8 @@ func measure(c *cluster, w *crowd, set func(row, format string, value float64)) 
 	h.flags = append(h.flags, "--peer-metrics", "worst")
 	linktest.Must(c.t, h.start())
 	set("CPU seconds for a start, until it is ready", "%.2f", h.cpu().Seconds())
-	linktest.Must(c.t, h.pingOnce(c.hosts[0].ips[sealed], 0))
+	// A stop loses the keys. In a small cluster, the peers use their old ones until they have negotiated new ones.
+	linktest.Must(c.t, retry(0, func() error { return h.ping(c.hosts[0].ips[sealed], 0, time.Second) }))
 	c.settle()
 	awaitQuiet(h)
 	set("the same, until paths and gossip are quiet", "%.2f", h.cpu().Seconds())
