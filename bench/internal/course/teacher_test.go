@@ -26,6 +26,18 @@ func TestNewLesson(t *testing.T) {
 		"The wrong number", "Right.", "saw no reply", "ok expected no change on h1", "mine", "You have finished")
 }
 
+// 0.5.0 has no subcommand assign, so a teacher's folder may have that name.
+func TestLessonNamedAssign(t *testing.T) {
+	s := newMachine(t).newStudent(t)
+	out, _ := s.try("overlayctl learn assign")
+	inOrder(t, out, "assign needs a lesson")
+	s.run("overlayctl learn new assign")
+	inOrder(t, s.play("assign", "solution | bash"), "Step 1 of 2", "Step 2 of 2")
+	inOrder(t, s.run("overlayctl learn assign --restart < /dev/null"), "Step 1 of 2")
+	out, _ = s.try("overlayctl learn assign --seed secret")
+	inOrder(t, out, "assign needs a lesson")
+}
+
 // `learn test` finds each way in which a lesson can be wrong, and says where.
 func TestBadLessons(t *testing.T) {
 	m := newMachine(t)

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -22,6 +23,7 @@ import (
 
 func assignCommand() *cobra.Command {
 	var seed, student, file string
+	var restart bool
 	cmd := &cobra.Command{
 		Use:   "assign --seed TEXT LESSON",
 		Short: "Make a lesson an assignment that you can grade",
@@ -33,9 +35,15 @@ assign first grades the lesson's own solutions on this machine, and fails unless
 they earn all points.`,
 		Example: "  overlayctl learn assign --seed SECRET black-hole\n" +
 			"  overlayctl learn assign --seed SECRET --key s1234 ./my-lesson",
-		Args:              cobra.ExactArgs(1),
+		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: completeLesson,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 && meansLessonFolder(cmd) {
+				return play(cmd.Name(), restart)
+			}
+			if len(args) == 0 {
+				return errors.New("assign needs a lesson: give its name, its number or its folder")
+			}
 			master, err := findMaster(args[0], seed)
 			if err != nil {
 				return err
@@ -55,7 +63,19 @@ they earn all points.`,
 	cmd.Flags().StringVar(&student, "key", "", "only print a file that earns all points for the student with this `name`")
 	cmd.Flags().StringVar(&file, "file", "", "`path` of the students' file (default: LESSON.assignment)")
 	cmd.MarkFlagsMutuallyExclusive("key", "file")
+	cmd.Flags().BoolVar(&restart, "restart", false, "begin the lesson in the folder assign at its first step")
+	cmd.Flags().Lookup("restart").Hidden = true
+	cmd.MarkFlagsMutuallyExclusive("restart", "seed")
 	return cmd
+}
+
+// meansLessonFolder reports whether `learn assign` has its meaning of 0.5.0, where it starts the lesson in the folder of that name.
+func meansLessonFolder(cmd *cobra.Command) bool {
+	if slices.ContainsFunc([]string{"seed", "key", "file"}, cmd.Flags().Changed) {
+		return false
+	}
+	_, err := lesson.Find(cmd.Name())
+	return err == nil
 }
 
 func findMaster(id, seed string) (assignment.Master, error) {
