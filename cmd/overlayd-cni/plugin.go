@@ -67,7 +67,15 @@ func failed(doing string, err error) error {
 	case kind == overlaydv1.ErrorInfo_KIND_INVALID, kind == overlaydv1.ErrorInfo_KIND_NOT_FOUND:
 		code = types.ErrInvalidNetworkConfig
 	}
-	return types.NewError(code, doing, api.Message(err))
+	return types.NewError(code, doing, details(err))
+}
+
+// details says why a call has failed. A runtime shows this text to its user.
+func details(err error) string {
+	if !errors.Is(err, context.DeadlineExceeded) {
+		return api.Message(err)
+	}
+	return api.Message(err) + ": overlayd did not answer in time; check this host's load and `overlayctl status`, and try again"
 }
 
 // add connects a container.
@@ -307,5 +315,5 @@ func status(a *skel.CmdArgs) error {
 	if kind, _ := api.Info(err); err == nil || kind == overlaydv1.ErrorInfo_KIND_UNAVAILABLE {
 		return nil
 	}
-	return types.NewError(errNotAvailable, "containers cannot be connected to network "+s.Network+" of overlayd", api.Message(err))
+	return types.NewError(errNotAvailable, "containers cannot be connected to network "+s.Network+" of overlayd", details(err))
 }
