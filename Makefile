@@ -334,15 +334,37 @@ year: ## simulate a year of a cluster with faults; OVERLAYD_SEED chooses them (r
 	printf '{"Replace": {"%s": "%s", "%s": "%s"}}' "$$time/time.go" "$$dir/time.go" "$$time/ahead.go" '$(CURDIR)/cmd/overlayd/cluster/testdata/clock/ahead.go' > "$$dir/overlay.json"; \
 	OVERLAYD_SOAK=1 TMPDIR=/dev/shm GODEBUG=tlsmlkem=0 $(GO) test -tags clocks -overlay "$$dir/overlay.json" -count=1 -v -timeout 150m -run Year ./cmd/overlayd/cluster
 
+# The parts take hours, so one that fails does not stop the others. They never run at once.
 .PHONY: soak
-soak: build ## run the long tests, make stock and make year, then all others on both Docker engines for SOAKTIME=600 seconds (root)
+soak: ## run soak-long, make stock for Debian 13, make year, soak-proxies, soak-lab and soak-engines (root)
+	@$(need-root)
+	@failed=''; for part in soak-long 'stock DEBIAN=13' year soak-proxies soak-lab soak-engines; do \
+		$(MAKE) $$part || failed+="  sudo make $$part"$$'\n'; \
+	done; \
+	[ -z "$$failed" ] || { printf 'These parts have failed:\n%s' "$$failed" >&2; exit 1; }
+
+.PHONY: soak-long
+soak-long: ## run the long tests and the larger sizes, with Debian 12's kernel and arm64 under qemu (root)
 	@$(need-root)
 	@.ci/deps
 	OVERLAYD_SOAK=200 OVERLAYD_CHURN=$(CHURN) GOMEMLIMIT=17GiB $(RUNNER) -tiers soak -jobs 1 -timeout 150m $(PKG)
-	@$(MAKE) stock DEBIAN=13 # the line above has run TestDebianKernel on Debian 12
-	@$(MAKE) year
+
+.PHONY: soak-proxies
+soak-proxies: ## run Kubernetes with kube-proxy's iptables mode on all nodes, and then with its nftables mode (root)
+	@$(need-root)
+	@.ci/deps
 	for mode in iptables nftables; do OVERLAYD_PROXY=$$mode $(RUNNER) -tiers e2e,soak -run '^TestKubernetes(Faults)?$$' -jobs 1 -timeout 30m ./bench/internal/kubernetes; done
+
+.PHONY: soak-lab
+soak-lab: build ## run the lab that needs Docker's Swarm (root)
+	@$(need-root)
+	@.ci/deps
 	bin/overlayctl lab run swarm
+
+.PHONY: soak-engines
+soak-engines: ## repeat make e2e on both Docker engines for SOAKTIME=600 seconds, with the race detector in all packages (root)
+	@$(need-root)
+	@.ci/deps
 	@round=0; while [ $$round = 0 ] || [ $$SECONDS -lt $(SOAKTIME) ]; do \
 		round=$$((round + 1)); echo "# round $$round, $$SECONDS s of $(SOAKTIME) s"; \
 		for engine in newest installed; do $(RUNNER) -tiers race,e2e -race . -docker $$engine -timeout 30m $(PKG); done; \
