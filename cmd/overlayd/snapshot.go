@@ -133,6 +133,8 @@ func (n *node) daemonFacts(ctx context.Context, e examination) *facts.Daemon {
 	}
 	if n.member != nil {
 		others.findLeader(ctx, n.member.cp)
+		id, _ := n.member.cp.Self()
+		d.InCluster = id != ""
 	}
 	if test && others.oneWay(d.Paths) {
 		d.NAT = n.member.serves.BehindNAT(ctx)

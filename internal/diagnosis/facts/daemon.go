@@ -27,6 +27,7 @@ type Daemon struct {
 	// Protected is the path MTU within which `overlayctl docker protect` keeps Docker's networks; 0 = it is off.
 	Protected int                 `json:",omitempty"`
 	Nodes     map[netip.Addr]Node // the other cluster nodes, by peer address
+	InCluster bool                `json:",omitempty"`
 	// OnLink has the addresses that are reached without a router, for peers with several addresses.
 	OnLink map[netip.Addr]bool `json:",omitempty"`
 	// Outside has the unreachable peers whose routes all leave the allowed underlay.

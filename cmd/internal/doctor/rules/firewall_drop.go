@@ -194,8 +194,7 @@ func (c *scene) betweenNodes(d *facts.KernelDrop) bool {
 	cluster := clusterPort || d.Protocol == unix.IPPROTO_ESP || d.Protocol == unix.IPPROTO_IPIP
 	isNode := func(a netip.Addr) bool {
 		isGateway := func(r facts.Route) bool { return r.Gateway == a && !route.IsDefault(r.Dst) }
-		inSwarm := c.Claims != nil && slices.ContainsFunc(c.Claims.Nodes, func(n facts.SwarmNode) bool { return n.Address == a })
-		return inSwarm || c.Remotes[a] != nil || slices.ContainsFunc(c.in.Routes, isGateway)
+		return c.inSwarm(a) || c.Remotes[a] != nil || slices.ContainsFunc(c.in.Routes, isGateway)
 	}
 	return c.host && cluster && (isNode(d.Source) || isNode(d.Destination))
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/overlayd/overlayd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/internal/diagnosis/facts"
 	"github.com/overlayd/overlayd/internal/diagnosis/hostfacts"
+	"github.com/overlayd/overlayd/internal/diagnosis/pathprobe"
 )
 
 var _ = onLosses(reason("NEIGH_FAILED", "NEIGH_QUEUEFULL", "NEIGH_DEAD"), neighborFailed)
@@ -66,12 +67,28 @@ func (c *scene) unresolvedHop(d *facts.KernelDrop) nextHop {
 	if c.ownPort(d.Port) {
 		return nextHop{}
 	}
+	if c.seeksFormerSwarmNode(d) {
+		return nextHop{}
+	}
 	// Only a new connection or a ping shows that the destination should exist.
 	isPing := d.ICMPType == header.ICMPEcho || d.ICMPType == header.ICMPv6Echo
 	if mayOpenFlow(d) && (d.Port != 0 || isPing) {
 		return h
 	}
 	return nextHop{}
+}
+
+// seeksFormerSwarmNode reports whether a packet is Docker's gossip to a node that is gone. Docker retries such a node for 24 hours, also
+// after `docker node rm`. overlayd's cluster reports its members that are down. Without one, the packet may be the only sign of them.
+func (c *scene) seeksFormerSwarmNode(d *facts.KernelDrop) bool {
+	hasCluster := c.Daemon != nil && c.Daemon.InCluster
+	isGossip := c.host && c.Host.Owner(d.Source) != nil && d.Port == pathprobe.SwarmGossipPort
+	return hasCluster && isGossip && !c.inSwarm(d.Destination)
+}
+
+// inSwarm reports whether Docker lists a node with this address.
+func (c *scene) inSwarm(a netip.Addr) bool {
+	return c.Claims != nil && slices.ContainsFunc(c.Claims.Nodes, func(n facts.SwarmNode) bool { return n.Address == a })
 }
 
 // attributeNeighborDrops lists drops as the consequence of an earlier finding, and reports whether there is one.

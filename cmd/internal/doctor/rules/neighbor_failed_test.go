@@ -2,6 +2,7 @@ package rules
 
 import (
 	"fmt"
+	"net/netip"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -21,6 +22,14 @@ func TestNeighborFailed(t *testing.T) {
 		s.Host.Neighbors = append(s.Host.Neighbors, facts.Neighbor{Link: eth0, Address: ip(hop), State: state})
 		return d
 	}
+	member := func(s snap) snap {
+		withPeer(s).Daemon.InCluster = true
+		return s
+	}
+	gossip := func(s snap, source string) {
+		d := failed(s, "192.0.2.9", false, unix.NUD_FAILED)
+		d.Source, d.Port = ip(source), 7946
+	}
 	check(t,
 		row{"the gateway", func(s snap) { failed(s, "192.0.2.254", true, unix.NUD_FAILED) }, "loss neighbor_failed", "the gateway 192.0.2.254 does not answer ARP on eth0"},
 		row{"the network hides a LAN", func(s snap) {
@@ -31,6 +40,13 @@ func TestNeighborFailed(t *testing.T) {
 		}, "loss subnet_overlap", "192.0.2.1/24 on the host's device eth0"},
 		row{"a neighbour", func(s snap) { failed(s, "192.0.2.9", false, unix.NUD_INCOMPLETE) }, "loss neighbor_failed", "192.0.2.9"},
 		row{"a former address of this node", func(s snap) { failed(withPeer(s), "192.0.2.9", false, unix.NUD_FAILED).Port = 7789 }, "", ""},
+		row{"a removed node of the Swarm", func(s snap) { gossip(member(s), "192.0.2.1") }, "", ""},
+		row{"a node that only the Swarm has", func(s snap) {
+			gossip(member(s), "192.0.2.1")
+			s.Claims = &facts.SwarmClaims{Nodes: []facts.SwarmNode{{Address: ip("192.0.2.9")}}, Peers: []netip.Addr{ip("192.0.2.9")}}
+		}, "loss neighbor_failed", "192.0.2.9"},
+		row{"Docker's gossip without a cluster", func(s snap) { gossip(withPeer(s), "192.0.2.1") }, "loss neighbor_failed", "192.0.2.9"},
+		row{"a container's own gossip", func(s snap) { gossip(member(s), "10.244.1.2") }, "loss neighbor_failed", "192.0.2.9"},
 		row{"it answers again", func(s snap) { failed(s, "192.0.2.9", false, unix.NUD_REACHABLE) }, "", ""},
 		row{"a client has left", func(s snap) { failed(s, "192.0.2.9", false, unix.NUD_FAILED).TCPFlags = kerneldrops.FlagACK }, "", ""},
 		row{"a scan", func(s snap) {
