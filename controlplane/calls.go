@@ -211,6 +211,7 @@ func (n *Node) reports(
 			})
 		default:
 			problem, remedy := silence(x)
+			remedy += "; if it is reachable, it may be too busy to answer in time: run `overlayctl doctor` there"
 			r.Findings = append(r.Findings, &overlaydv1.Finding{
 				Weight:  api.WeightRisk,
 				Check:   "node_silent",

@@ -108,8 +108,8 @@ func TestDiagnose(t *testing.T) {
 			loop.Sleep(ctx, 15*time.Second)
 			return nil
 		})
-		if _, nodes := ask(); len(nodes) > 0 {
-			t.Error("doctor has waited for a busy node")
+		if got, nodes := ask(); len(nodes) > 0 || len(got) != 1 || !strings.Contains(got[0].Remedy, "too busy") {
+			t.Errorf("it is busy, and doctor says %v, %q", got, nodes)
 		}
 		if _, nodes, err := a.PatientReports(a.ctx(), true); err != nil || len(nodes) != 1 {
 			t.Errorf("with patience, the busy node's report is missing: %q, %v", nodes, err)
