@@ -84,6 +84,9 @@ func (b *bed) set(s step) error {
 	if subjects[s.subject].owner == at {
 		m.confirm(at, s.subject)
 	}
+	if s.subject == underlay && m.hosts[at].old { // the previous release answers before the fast path of its predecessor has stopped
+		return b.awaitClosed()
+	}
 	if !tightens || m.hosts[manager].old { // the previous release names no hosts
 		return nil
 	}

@@ -34,8 +34,9 @@ type hostModel struct {
 	cold    bool // no daemon has loaded the disk since the boot
 	// staleTable means that the disk may lack endpoints, and lostTable that the daemon may.
 	staleTable, lostTable bool
-	// lostRemovals means that the record may lack a removed node. A replica does not list those, so a rollback can bring it back.
-	lostRemovals bool
+	// forgotten has the subjects that the record may lack. No other file lists removed nodes and rotated tokens, so a rollback can bring
+	// those back.
+	forgotten [subjectCount]bool
 	// intact is the disk before a damage that only an operator can repair, or nil.
 	intact disk
 }
@@ -236,8 +237,8 @@ func (m *model) forget(at host) {
 	h := &m.hosts[at]
 	h.lostTable = h.lostTable || h.staleTable
 	record, hasRecord := h.disk[recordFile]
-	h.lostRemovals = h.lostRemovals || !hasRecord || record[removal] < m.highest[removal]
 	for s := range subjectCount {
+		h.forgotten[s] = h.forgotten[s] || !hasRecord || record[s] < m.highest[s]
 		h.floor[s] = min(h.floor[s], m.onDisk(at, s))
 		if subjects[s].owner != at {
 			continue
@@ -316,7 +317,7 @@ func (m *model) rollBack(stored levels) {
 			if h.old || h.cold {
 				h.floor[s] = min(h.floor[s], m.onDisk(at, s))
 			}
-			if s == removal && h.lostRemovals {
+			if s.final() && h.forgotten[s] {
 				h.floor[s] = min(h.floor[s], stored[s])
 				h.disk.lower(s, stored[s])
 			}

@@ -134,6 +134,17 @@ func TestModel(t *testing.T) {
 	}
 }
 
+func TestRollbackRevivesOnlyAForgottenToken(t *testing.T) {
+	for history, want := range map[string]int{
+		"set token 1; stop h1; reboot h1; start h1; age h1 raft first":                                1,
+		"set token 1; stop h1; age h1 protections.json first; reboot h1; start h1; age h1 raft first": 0,
+	} {
+		if got := play(t, history).hosts[manager].floor[token]; got != want {
+			t.Errorf("after %q, the token's floor is %d, want %d", history, got, want)
+		}
+	}
+}
+
 func TestOnlyANamedGapPasses(t *testing.T) {
 	m, f := play(t, "set db-policy 1"), flowNamed(t, "web to db at 192.0.2.2 on port 8432")
 	if !m.mayPass(f) {
