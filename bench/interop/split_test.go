@@ -28,7 +28,7 @@ func TestRecoverBesideLiveManagers(t *testing.T) {
 	lone.daemon.terminate(t)
 	lone.ctl("cluster", "recover", "--data-dir", lone.dir)
 	lone.start()
-	lone.led("")
+	lone.led("n1") // until it has elected itself, it passes commands to the other side's leader
 	old.ctl("network", "create", "kept")
 	lone.ctl("network", "create", "lost")
 	reported := func(want bool) {
