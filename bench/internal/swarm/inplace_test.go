@@ -118,7 +118,9 @@ func (m *moves) deployAll() {
 func (m *moves) clear() {
 	m.docker("stack rm shop blog")
 	for _, h := range m.hosts {
-		h.until(`[ -z "$(docker ps -aq)$(docker network ls -q --filter label=com.docker.stack.namespace)" ]`)
+		h.until(`left=$(docker ps -a --format '{{.Names}} {{.Status}}'
+			docker network ls --format '{{.Name}} {{.Driver}}' --filter label=com.docker.stack.namespace)
+			echo "$left"; [ -z "$left" ]`)
 	}
 	m.migration(m.hosts[0], "--yes --rollback", "0")
 	m.hosts[0].sh("! docker config ls | grep overlayd-in-place")
