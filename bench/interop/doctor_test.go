@@ -3,7 +3,6 @@
 package interop
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"net"
@@ -274,56 +273,42 @@ func collide(t *testing.T, m, server *member) {
 	})
 }
 
-// crowd keeps the neighbour table nearly full until leave is called. The kernel evicts entries that are idle for 5
-// seconds.
+// crowd keeps the neighbour table nearly full until leave is called. The entries stay reachable, because the kernel evicts stale ones
+// after 5 seconds, and a large table takes longer than that to fill.
 func crowd(t *testing.T, m *member) (leave func()) {
 	t.Helper()
-	shell(t, m.host, "ip link add crowd type veth peer name crowd2; ip link set crowd up; ip link set crowd2 up")
-	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan error, 1)
-	go func() {
-		done <- m.host.Do(func() error {
-			dev, err := netlink.LinkByName("crowd")
-			if err != nil {
-				return err
-			}
-			tables, err := hostfacts.ReadNeighbors()
-			if err != nil {
-				return err
-			}
-			h, err := netlink.NewHandle(unix.NETLINK_ROUTE) // a socket for each entry is too slow for a large table
-			if err != nil {
-				return err
-			}
-			defer h.Close()
-			most := 0
-			for _, n := range tables {
-				if n.Name == "arp_cache" {
-					most = int(n.Limit) * 9 / 10
-				}
-			}
-			for round := byte(0); ; round++ {
-				a := netip.MustParseAddr("198.18.2.1")
-				for range most {
-					if err := h.NeighSet(&netlink.Neigh{
-						LinkIndex: dev.Attrs().Index, State: netlink.NUD_STALE, IP: a.AsSlice(), HardwareAddr: net.HardwareAddr{2, 0, 0, 0, 1, round},
-					}); err != nil {
-						return err
-					}
-					a = a.Next()
-				}
-				select {
-				case <-ctx.Done():
-					return netlink.LinkDel(dev)
-				case <-time.After(time.Second):
-				}
-			}
-		})
-	}()
-	return func() {
-		cancel()
-		if err := <-done; err != nil {
-			t.Error(err)
+	shell(t, m.host, `ip link add crowd type veth peer name crowd2; ip link set crowd up; ip link set crowd2 up
+		ip ntable change name arp_cache dev crowd base_reachable 3600000`)
+	on(t, m.host, func() error {
+		dev, err := netlink.LinkByName("crowd")
+		if err != nil {
+			return err
 		}
-	}
+		tables, err := hostfacts.ReadNeighbors()
+		if err != nil {
+			return err
+		}
+		h, err := netlink.NewHandle(unix.NETLINK_ROUTE) // a socket for each entry is too slow for a large table
+		if err != nil {
+			return err
+		}
+		defer h.Close()
+		most := 0
+		for _, n := range tables {
+			if n.Name == "arp_cache" {
+				most = int(n.Limit) * 9 / 10
+			}
+		}
+		a := netip.MustParseAddr("198.18.2.1")
+		for range most {
+			if err := h.NeighSet(&netlink.Neigh{
+				LinkIndex: dev.Attrs().Index, State: netlink.NUD_REACHABLE, IP: a.AsSlice(), HardwareAddr: net.HardwareAddr{2, 0, 0, 0, 1, 0},
+			}); err != nil {
+				return err
+			}
+			a = a.Next()
+		}
+		return nil
+	})
+	return func() { shell(t, m.host, "ip link del crowd") }
 }
