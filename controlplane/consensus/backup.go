@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -196,7 +197,7 @@ func (r *Raft) restore(ctx context.Context, in io.Reader) error {
 	}
 	// The closure now owns the file and may outlive ctx.
 	return r.outcome(s.await(ctx, func() error {
-		return errors.Join(s.replaceState(&m, f, enqueueTimeout(ctx)), discard(f))
+		return errors.Join(s.replaceWhenStable(ctx, &m, f), discard(f))
 	}))
 }
 
@@ -226,6 +227,25 @@ func (r *Raft) amend(f *os.File, size int64) (int64, error) {
 
 func discard(f *os.File) error {
 	return errors.Join(f.Close(), os.Remove(f.Name()))
+}
+
+var errManagersChanging = errors.New("nothing was restored, because a change to the set of managers is not committed: " +
+	"check them with `overlayctl node ls`, and try again")
+
+// replaceWhenStable replaces the state once the Raft configuration is committed. Until then hashicorp/raft refuses, without reading f.
+func (s *session) replaceWhenStable(ctx context.Context, meta *raft.SnapshotMeta, f *os.File) error {
+	const refusal = "cannot restore snapshot now" // hashicorp/raft exports no error for it
+	for {
+		err := s.replaceState(meta, f, enqueueTimeout(ctx))
+		if err == nil || !strings.HasPrefix(err.Error(), refusal) {
+			return err
+		}
+		// The barrier's error would be reported as an unknown outcome, but the restore has not begun.
+		committed := s.raft.Barrier(enqueueTimeout(ctx)).Error() == nil
+		if !committed || ctx.Err() != nil {
+			return errManagersChanging
+		}
+	}
 }
 
 // replaceState makes hashicorp/raft install a state as a snapshot. Until the FSM has the state, hashicorp/raft panics

@@ -2,12 +2,14 @@ package consensus
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"io"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -173,6 +175,56 @@ func TestStopDuringRestore(t *testing.T) {
 		}
 		<-done
 	})
+}
+
+// The leader changes the Raft configuration by itself, so a user cannot avoid that moment.
+func TestRestoreDuringConfigurationChange(t *testing.T) {
+	for _, end := range []string{"committed", "quorum lost", "cancelled"} {
+		t.Run(end, func(t *testing.T) {
+			inTime(t, func(t *testing.T) {
+				c := newCluster(t, 2, nil)
+				c.start()
+				c.set("k", "present")
+				lead := c.awaitLeader()
+				holdTraffic := func(hold bool) { c.net.split([]string{c.nodes[0].address}, []string{c.nodes[1].address}, hold) }
+				holdTraffic(true)
+				go lead.raft.AddNonvoter(c.ctx(), "late", "192.0.2.99:7946")
+				c.await("uncommitted configuration", func() bool { return len(lead.raft.Servers()) == 3 })
+
+				ctx, cancel := context.WithCancel(c.ctx())
+				defer cancel()
+				backup := sealed(t, 99, `{"Data":{"k":"restored"}}`)
+				done := make(chan error, 1)
+				go func() { done <- lead.raft.Restore(ctx, bytes.NewReader(backup)) }()
+				synctest.Wait()
+
+				want := "present"
+				switch end {
+				case "committed":
+					holdTraffic(false)
+					want = "restored"
+					if err := <-done; err != nil {
+						t.Fatal(err)
+					}
+				case "quorum lost":
+					if err := <-done; !errors.Is(err, errManagersChanging) || errors.Is(err, ErrUnknownOutcome) {
+						t.Errorf("the error is %v", err)
+					}
+				case "cancelled":
+					cancel()
+					if err := <-done; !errors.Is(err, context.Canceled) {
+						t.Errorf("the error is %v", err)
+					}
+				}
+				holdTraffic(false)
+				c.set("after", "1")
+				synctest.Wait()
+				if got := lead.fsm.get("k"); got != want {
+					t.Errorf("the state is %q, want %q", got, want)
+				}
+			})
+		})
+	}
 }
 
 type slowRestore struct {
