@@ -117,7 +117,12 @@ func (m *moves) deployAll() {
 
 func (m *moves) clear() {
 	m.docker("stack rm shop blog")
+	jobs := strings.Fields(m.names(func(d *drawnService) bool { return d.job }))
 	for _, h := range m.hosts {
+		// Docker 20.10 keeps the containers of a removed job.
+		for _, job := range jobs {
+			h.until("docker ps -aq --filter label=com.docker.swarm.service.name=%s | xargs -r docker rm -f", job)
+		}
 		h.until(`left=$(docker ps -a --format '{{.Names}} {{.Status}}'
 			docker network ls --format '{{.Name}} {{.Driver}}' --filter label=com.docker.stack.namespace)
 			echo "$left"; [ -z "$left" ]`)
