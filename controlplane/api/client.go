@@ -244,8 +244,11 @@ func Message(err error) string {
 	return err.Error()
 }
 
-// connectionLost reports whether the connection closed before the response was complete.
+// connectionLost reports whether the connection to the daemon closed before the response was complete.
 func connectionLost(err error) bool {
+	if _, isCall := errors.AsType[*connect.Error](err); !isCall {
+		return false // a file or another server has ended
+	}
 	if connect.IsWireError(err) {
 		return false // the server sent this error
 	}

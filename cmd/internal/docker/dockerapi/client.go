@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"syscall"
 	"time"
 )
 
@@ -58,7 +59,7 @@ func (e Client) version(ctx context.Context) (v apiVersion, err error) {
 	if err != nil {
 		return v, err
 	}
-	res, err := e.client.Do(req)
+	res, err := e.roundTrip(req)
 	if err != nil {
 		return v, err
 	}
@@ -107,6 +108,24 @@ func (e Client) Get(ctx context.Context, path string, out any) error {
 	return e.Do(ctx, http.MethodGet, path, nil, out)
 }
 
+// roundTrip sends a request. An engine whose handler panics closes the connection and serves on, so a read is repeated once.
+// A write is not, because it may have taken effect.
+func (e Client) roundTrip(req *http.Request) (*http.Response, error) {
+	res, err := e.client.Do(req)
+	isRead := req.Method == http.MethodGet || req.Method == http.MethodHead
+	if isRead && hungUp(err) {
+		res, err = e.client.Do(req)
+	}
+	if hungUp(err) {
+		return nil, fmt.Errorf("the Docker engine closed the connection before it answered; see its log: %w", err)
+	}
+	return res, err
+}
+
+func hungUp(err error) bool {
+	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+}
+
 // Do sends in as JSON and decodes the response into out. Either may be nil.
 func (e Client) Do(ctx context.Context, method, path string, in, out any) error {
 	var body io.Reader
@@ -127,7 +146,7 @@ func (e Client) Send(ctx context.Context, method, path, kind string, body io.Rea
 		return err
 	}
 	req.Header.Set("Content-Type", kind)
-	res, err := e.client.Do(req)
+	res, err := e.roundTrip(req)
 	if err != nil {
 		return err
 	}
