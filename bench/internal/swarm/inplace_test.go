@@ -182,6 +182,12 @@ func (m *moves) answering() (answers []string, err error) {
 			return nil, err
 		}
 	}
+	// A task that still waits for its server counts as running, and may fail seconds later.
+	for _, h := range m.hosts {
+		if _, err := h.try("for c in $(docker ps -q); do docker top $c -o pid,args | grep -E '^[0-9]+ +busybox httpd' || exit 1; done"); err != nil {
+			return nil, fmt.Errorf("a task on %s does not serve yet: %w", h.name, err)
+		}
+	}
 	return answers, nil
 }
 

@@ -107,7 +107,7 @@ func newSwarm(t *testing.T, options ...func(*swarm)) *swarm {
 	t.Cleanup(func() {
 		for _, h := range s.hosts {
 			if t.Failed() {
-				t.Log(hosttest.Try(fmt.Sprintf("cd %s; echo %s; (grep -v gossip %[2]s.overlayd | tail -n 25; grep module=node %[2]s.log | tail -n 25) | cut -c -400", s.dir, h.name)))
+				t.Log(hosttest.Try(fmt.Sprintf("cd %s; echo %s; (grep -v gossip %[2]s.overlayd | tail -n 25; grep module=node %[2]s.log | tail -n 25; grep -A 20 panic %[2]s.log) | cut -c -400", s.dir, h.name)))
 			}
 		}
 		linktest.Must(t, unix.Unmount(s.dir, unix.MNT_DETACH))
