@@ -425,6 +425,24 @@ func TestCluster(t *testing.T) {
 	})
 }
 
+// TestNewContainersCheckIdlePaths narrows a path that was measured when its hosts joined. The containers send no unicast, and an idle
+// path would get its next full-size probe only after a minute.
+func TestNewContainersCheckIdlePaths(t *testing.T) {
+	all, l := members(t, lab.IPv4, 2, func(sc *lab.Scenario) { sc.Router.DropICMP = lab.DropTooBig })
+	join(t, all, 1)
+	all[0].ctl("network", "create", network, "--subnet", "10.42.0.0/24")
+	for _, m := range all {
+		linktest.Must(t, l.Router().Do(func() error { return link.SetMTU(m.host.Name(), 1400) }))
+	}
+	for _, c := range attach(t, all) {
+		eventually(t, "the container's MTU to fit the path", func() (bool, string) {
+			var mtu int
+			linktest.In(t, c.name, func() { mtu = linktest.Device(t, "eth0").Attrs().MTU })
+			return mtu <= 1350, fmt.Sprint(mtu)
+		})
+	}
+}
+
 // TestClusterOverNarrowPath puts a 1280-byte MTU black hole between the hosts. The cluster must form and replicate its
 // state.
 func TestClusterOverNarrowPath(t *testing.T) {

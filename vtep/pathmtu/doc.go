@@ -6,7 +6,7 @@
 //
 // A peer is a remote VTEP, identified by one address. A candidate is an address at which it may be reachable. The
 // choice is the candidate in use, with its route and path MTU. A size is the length of an outer IP packet, including
-// the IP header. A round is a set of probes sent together. A peer is busy if unicast frames were sent to it in the last
+// the IP header. A round is a set of probes sent together. A peer is busy if frames were sent to it in the last
 // few seconds, and otherwise idle.
 //
 // # Parts

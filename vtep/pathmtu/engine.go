@@ -206,7 +206,7 @@ func (e *engine) setTraffic(now time.Time, p *peer, count uint64) {
 		return
 	}
 	wasBusy, wasHeavy := p.busy(now), p.heavy(now)
-	if count-p.traffic >= heavyTraffic {
+	if count >= p.traffic+heavyTraffic {
 		p.heavyAt = now
 	}
 	p.traffic, p.trafficAt = count, now

@@ -35,7 +35,8 @@ type Config struct {
 	Port          uint16
 	// Route looks up the route to remote. An error means that remote is currently unreachable.
 	Route func(remote netip.Addr) (Route, error)
-	// Traffic returns how many unicast frames were sent to the peer so far; probes do not count.
+	// Traffic returns how many frames were sent to the peer so far; probes do not count.
+	// With more than FewPeers, flooded frames should not count either.
 	Traffic func(peer netip.Addr) uint64
 	// Changed is called with every new choice for a peer, including the first. It is not called when a peer is removed.
 	Changed func(Choice)
@@ -178,7 +179,7 @@ type PeerStatus struct {
 	Tests      []TestResult // of the last Test; nil if there was none
 	Loss       Loss
 	Heard      time.Time // when the last message of its prober came; zero = never
-	Busy       bool      // unicast frames went to it in the last few seconds
+	Busy       bool      // frames went to it in the last few seconds
 	Why        string    // why the path is relayed, or how it passes NAT; "" for other paths
 }
 

@@ -169,7 +169,7 @@ func (p *peer) heavy(now time.Time) bool {
 	return !p.heavyAt.IsZero() && now.Sub(p.heavyAt) < heavyLasts && p.busy(now)
 }
 
-// busy reports whether unicast frames go to the peer.
+// busy reports whether frames go to the peer.
 func (p *peer) busy(now time.Time) bool {
 	return !p.trafficAt.IsZero() && now.Sub(p.trafficAt) < trafficLasts
 }

@@ -93,12 +93,7 @@ func (t *Table) openProber(cfg pathmtu.Config) (err error) {
 		cfg.SendZeroChecksum = t.host.sender((*underlay.Endpoint).SendZeroChecksum)
 	}
 	cfg.Route = t.host.proberRoutes()
-	cfg.Traffic = func(name netip.Addr) uint64 {
-		if id, ok := t.ID(name); ok {
-			return t.cfg.Tables.VTEP(id).Unicast()
-		}
-		return 0
-	}
+	cfg.Traffic = t.traffic
 	// The prober must not block here, or it would measure the delay as path RTT.
 	cfg.Changed = func(c pathmtu.Choice) {
 		t.results.Store(c.Peer, c)
@@ -106,6 +101,20 @@ func (t *Table) openProber(cfg pathmtu.Config) (err error) {
 	}
 	t.Prober, err = pathmtu.New(cfg)
 	return err
+}
+
+// traffic returns a counter that changes with the frames that make a peer busy. Among few peers, flooded frames do so too.
+// A new container announces itself, so its paths are checked before it depends on them.
+func (t *Table) traffic(name netip.Addr) uint64 {
+	id, ok := t.ID(name)
+	if !ok {
+		return 0
+	}
+	v := t.cfg.Tables.VTEP(id)
+	if t.manyPeers.Load() {
+		return v.Unicast()
+	}
+	return v.Unicast() + v.Sent() // Sent alone lacks the frames that had no route
 }
 
 // TellKeyless tells a peer that this host has none of its encryption keys. It needs path probes.
@@ -155,6 +164,7 @@ func (t *Table) feed() {
 			Address: name, Candidates: slices.DeleteFunc(slices.Clone(t.nodes[name].Candidates), own), Node: isNode,
 		})
 	}
+	t.manyPeers.Store(len(list) > pathmtu.FewPeers)
 	t.Prober.SetPeers(list)
 	for name := range old {
 		t.cfg.Health.Forget(subject(name))

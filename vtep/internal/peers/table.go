@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/overlayd/overlayd/dataplane/fdb"
@@ -64,6 +65,8 @@ type Table struct {
 	host    host
 	results sync.Map    // the prober's latest pathmtu.Choice for each peer, until Run takes it
 	wake    loop.Signal // of Run
+
+	manyPeers atomic.Bool // more than pathmtu.FewPeers are probed
 
 	mu       sync.Mutex
 	peers    []*peer             // indexed by fdb.VTEPID

@@ -467,7 +467,7 @@ type PathFigures struct {
 	Problem       string                 `protobuf:"bytes,8,opt,name=problem,proto3" json:"problem,omitempty"`                             // why the peer is unreachable; empty = no known problem
 	BytesOut      uint64                 `protobuf:"varint,9,opt,name=bytes_out,json=bytesOut,proto3" json:"bytes_out,omitempty"`          // inner frame bytes sent to the peer
 	Loss          *PathLoss              `protobuf:"bytes,10,opt,name=loss,proto3" json:"loss,omitempty"`                                  // absent until it has been measured
-	Busy          bool                   `protobuf:"varint,11,opt,name=busy,proto3" json:"busy,omitempty"`                                 // unicast frames went to the peer in the last few seconds
+	Busy          bool                   `protobuf:"varint,11,opt,name=busy,proto3" json:"busy,omitempty"`                                 // frames went to the peer in the last few seconds
 	Relay         string                 `protobuf:"bytes,12,opt,name=relay,proto3" json:"relay,omitempty"`                                // name of the node that relays; empty = the path is direct
 	Reason        string                 `protobuf:"bytes,13,opt,name=reason,proto3" json:"reason,omitempty"`                              // why the path is relayed, or how it passes NAT
 	unknownFields protoimpl.UnknownFields
