@@ -52,7 +52,24 @@ func Observe(node string, others ...Place) (*Observer, error) {
 		}
 	}
 	pairVeths(o.places)
+	o.begin()
 	return o, nil
+}
+
+// begin discards the sightings from before all places were watched. Such a packet lacks a part of its way, and its retransmission
+// would add that part at the end. Timestamps cannot select them, because the kernel turns those on with a delay.
+func (o *Observer) begin() {
+	const maxRounds = 3 // on a busy host, the sockets are never empty together
+	for range maxRounds {
+		discarded := 0
+		for i, s := range o.sockets {
+			discarded += len(o.read(nil, int(s.Fd), o.places[i]))
+		}
+		if discarded == 0 {
+			break
+		}
+	}
+	o.overrun = false
 }
 
 func (o *Observer) add(p *Place) error {

@@ -1,0 +1,35 @@
+package trace
+
+import (
+	"net"
+	"slices"
+	"testing"
+
+	"github.com/vishvananda/netlink"
+
+	"github.com/overlayd/overlayd/vtep/link/linktest"
+)
+
+// The sockets open one after another, so only some of them see a packet from that time.
+func TestObserverIgnoresEarlyPackets(t *testing.T) {
+	linktest.Root(t)
+	name := linktest.Named(t, "early")
+	linktest.In(t, name, func() { linktest.Must(t, netlink.LinkSetUp(linktest.Device(t, "lo"))) })
+	sendSYN := func(to string) {
+		linktest.In(t, name, func() { _, _ = net.Dial("tcp", to) }) // nothing listens
+	}
+	o := &Observer{openings: map[Flow]opened{}}
+	defer o.Close()
+	linktest.Must(t, o.add(&Place{Name: "container web", Path: "/run/netns/" + name}))
+	sawPort := func(port uint16) bool {
+		return slices.ContainsFunc(o.unclaimed, func(s sighting) bool { return s.Dst.Port() == port })
+	}
+
+	sendSYN("127.0.0.1:1")
+	o.begin()
+	sendSYN("127.0.0.1:2")
+	o.poll()
+	if sawPort(1) || !sawPort(2) {
+		t.Errorf("the sightings are %v", o.unclaimed)
+	}
+}
