@@ -151,7 +151,7 @@ func (t *Track) judgeHandshake(f *Fate) bool {
 func (t *Track) judgeDelivery(f *Fate, there leg) {
 	last := there.last()
 	s, place := t.survey(there), last.device.place
-	if s.cause() != nil {
+	if s.cause() != nil && !t.dropsDuplicate(s, last) {
 		t.blame(f, s, 0)
 		return
 	}
@@ -184,6 +184,16 @@ func (t *Track) judgeDelivery(f *Fate, there leg) {
 		f.End = t.at(place.Name, verdict.Passes("deliver", "has it on "+last.device.Name, reason))
 		f.Unchecked = append(f.Unchecked, fmt.Sprintf("drops between that device and the socket (%v)", t.observer.blind))
 	}
+}
+
+// dropsDuplicate reports whether a server has only discarded a repeated SYN, while a fault holds back its reply to the first.
+func (t *Track) dropsDuplicate(s *scene, last *sighting) bool {
+	isRepeatedSYN := last.Protocol == header.ProtoTCP && last.count > 1
+	if !isRepeatedSYN || !verdict.Is(s.cause(), cause.StepKernel) {
+		return false
+	}
+	isHarmless := kerneldrops.Explain(s.drop.Reason, s.drop.Function).Harmless
+	return isHarmless && t.surveyStart(s.place, reply, last.reverse(), nil).cause() != nil
 }
 
 // hasSocket reports whether the packet is for this place after NAT, and a socket there is bound to its destination.

@@ -82,6 +82,13 @@ var fates = map[string]struct {
 		w.pass(replyTo(toDB), w.db, w.db.peer)
 		w.drop(w.host, toDB.reverse(), "TC_INGRESS")
 	}, "drops tc this host", "drops the reply"},
+	"a repeated SYN, because the reply is not sent": {toDB, func(w *site) {
+		delivered(w)
+		delivered(w)
+		w.drop(w.db.place, toDB, "NOT_SPECIFIED")
+		w.drops[0].Function = "tcp_v4_rcv"
+		w.drop(w.db.place, toDB.reverse(), "TC_EGRESS")
+	}, "drops tc container db", "drops the reply"},
 	"a reset": {toDB, func(w *site) {
 		delivered(w)
 		w.between(packet{Flow: toDB.reverse(), kind: resetting}, w.db, w.web)
