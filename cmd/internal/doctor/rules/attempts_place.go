@@ -61,6 +61,9 @@ func (x failure) traceNamesPlace() bool {
 	return !t.Answered && t.End.GetOutcome() != api.OutcomePasses && !leftClient
 }
 
+// onlyMissesReply reports whether the trace says no more than that no reply came. That step is at the client, wherever the loss is.
+func (x failure) onlyMissesReply() bool { return cause.ID(x.Trace.End.GetCause()) == cause.StepNoReply }
+
 // endsAtNameServer reports whether lookups get as far as their server.
 func (x failure) endsAtNameServer() bool {
 	if x.Protocol != facts.DNS || x.end() != nil {
@@ -81,7 +84,7 @@ func (x failure) place() string {
 		return x.Server.Addr().String()
 	case x.endsAtNameServer(), x.Worst() == facts.NoSuchName:
 		return "name server " + x.Server.Addr().String()
-	case x.traceNamesPlace():
+	case x.traceNamesPlace() && !x.onlyMissesReply():
 		return x.Trace.End.GetPlace()
 	case x.Trace == nil:
 		return ""

@@ -117,6 +117,17 @@ func TestFailingAttempts(t *testing.T) {
 	)
 }
 
+func TestMissingReplyDoesNotBlameTheClient(t *testing.T) {
+	for id, want := range map[cause.ID]string{cause.StepNoReply: "path to 10.244.2.7", cause.StepVanishes: "container web"} {
+		s := flannelHost()
+		end := attempted(s, s.Inner[0], "10.244.2.7:5432", facts.NoAnswer).Trace.End
+		end.Cause, end.Place = string(id), "container web"
+		if found := Diagnose(s).Findings; len(found) != 1 || found[0].Place != want {
+			t.Errorf("%s: the findings are %v, want one at %s", id, found, want)
+		}
+	}
+}
+
 func TestDroppedRepliesAreNotIntended(t *testing.T) {
 	s := flannelHost()
 	s.Host.Firewall = recorded("forward_port")
