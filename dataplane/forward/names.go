@@ -25,7 +25,7 @@ var reasons = [NumReasons]struct{ name, help string }{
 	},
 	VTEPUnknown: {
 		"vtep_unknown",
-		"The sender is not a peer of this network: add its address to peers if it should be.",
+		"The sender is not a peer of this network: add its address to peers if it should be, or look for SNAT on the path.",
 	},
 	SealUnknown: {
 		"seal_unknown",

@@ -121,12 +121,12 @@ func allowsForUpstream(s statement) bool {
 	return s.Cause == "lookups.server_failure" || s.Cause == "name_unresolved.error"
 }
 
-// isAboutLink reports whether a statement says only what one machine gets from another: silence, an ICMP error or a wrong MAC address.
+// isAboutLink reports whether a statement says only what one machine gets from another: silence, an ICMP error or a wrong address.
 // The cause may be at either.
 func isAboutLink(s statement) bool {
 	family, _, _ := strings.Cut(cmp.Or(s.Arguments["step"], s.Cause), ".")
 	families := []string{"neighbor_failed", "node_down", "icmp_error", "ttl_exceeded", "wrong_mac"}
-	return slices.Contains(families, family) || s.KernelReason == "OTHERHOST"
+	return slices.Contains(families, family) || s.KernelReason == "OTHERHOST" || s.Arguments["reason"] == "vtep_unknown"
 }
 
 func aimOfPlace(t trial, asked string, s statement) aim {
