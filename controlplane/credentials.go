@@ -248,13 +248,7 @@ func (c *credentials) renew(ctx context.Context, rekey bool) error {
 		}
 		return err
 	}
-	if s := c.manager.Working(); s != nil && s.Store.Secrets() != nil {
-		err = accept(s.Renew(c.peers.Self.ID, old.PublicKey(), csr))
-	} else {
-		err = c.peers.AnyManager(peer.CallTimeout)(ctx, func(ctx context.Context, conn peer.Conn) error {
-			return accept(conn.Renew(ctx, &peerv1.RenewRequest{CertificateRequest: csr}))
-		})
-	}
+	err = c.requestCertificate(ctx, old.PublicKey(), csr, accept)
 	if err == nil && rekey { // the new key invalidates the old one, so it must not be lost
 		err = creds.Save(c.dir)
 	}
@@ -269,4 +263,23 @@ func (c *credentials) renew(ctx context.Context, rekey bool) error {
 		c.peers.Log.Warn("cannot save the renewed certificate", "error", err)
 	}
 	return nil
+}
+
+// requestCertificate passes the answers of managers to accept, until it takes one. A manager asks its own store first, which needs no
+// leader. That store may lag behind the node's key or the CA, so its refusal is not final.
+func (c *credentials) requestCertificate(ctx context.Context, key, csr []byte, accept func(*peerv1.RenewResponse, error) error) error {
+	var ownErr error
+	if s := c.manager.Working(); s != nil && s.Store.Secrets() != nil {
+		ownErr = accept(s.Renew(c.peers.Self.ID, key, csr))
+		if ownErr == nil {
+			return nil
+		}
+	}
+	err := c.peers.AnyManager(peer.CallTimeout)(ctx, func(ctx context.Context, conn peer.Conn) error {
+		return accept(conn.Renew(ctx, &peerv1.RenewRequest{CertificateRequest: csr}))
+	})
+	if err != nil && ownErr != nil {
+		return fmt.Errorf("%w; from this manager's own state: %v", err, ownErr)
+	}
+	return err
 }

@@ -268,8 +268,11 @@ func (m *member) rejoin(ctx context.Context, t identity.Token, remotes []string,
 			cmp.Or(ctx.Err(), errGone))
 	}
 	// The disk may have been copied while this node was offline, so get a certificate for a new key.
-	if err := m.creds.renew(ctx, true); err != nil {
-		return nil, fmt.Errorf("this node is back in the cluster, but cannot replace its old key: %w", err)
+	// A second join would be refused, so this waits for an election.
+	_, err = peer.Retry(ctx, func() (struct{}, error) { return struct{}{}, m.creds.renew(ctx, true) })
+	if err != nil {
+		return nil, fmt.Errorf("this node is back in the cluster, but cannot replace its old key: %w; "+
+			"`overlayctl cluster ca rotate` on a manager replaces the keys of all nodes", err)
 	}
 	return res.Node, m.creds.registerKey(ctx)
 }

@@ -150,6 +150,41 @@ func TestRotateAuthority(t *testing.T) {
 	})
 }
 
+// TestReadmitManager brings back a manager that has missed a rotation. Until Raft has caught up, its own store has the former CA.
+func TestReadmitManager(t *testing.T) {
+	virtual(t, func(t *testing.T, s *site) {
+		a, _, away, _ := s.threeManagers()
+		former := away.member.Load().creds.Load()
+		s.cutOff(away)
+		if err := a.RotateAuthority(a.ctx(), true); err != nil {
+			t.Fatal(err)
+		}
+		a.until("the end of the rotation", func() error {
+			at, err := a.Authority(a.ctx())
+			if err == nil && at.Step != "" {
+				err = fmt.Errorf("it is %+v", at)
+			}
+			return err
+		})
+		now, err := a.Tokens(a.ctx())
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		s.cutOff()
+		if _, err := away.Join(away.ctx(), now.Manager, []string{a.control()}, Options{}); err != nil {
+			t.Fatal(err)
+		}
+		key := away.member.Load().creds.Load().PublicKey()
+		if bytes.Equal(key, former.PublicKey()) {
+			t.Error("it has kept its old key")
+		}
+		if !bytes.Equal(key, away.Tables().Node(away.id()).PublicKey) {
+			t.Error("the state has another key")
+		}
+	})
+}
+
 // TestKeyAfterRemoval checks that removing a node triggers a gossip key rotation.
 func TestKeyAfterRemoval(t *testing.T) {
 	virtual(t, func(t *testing.T, s *site) {
