@@ -55,10 +55,19 @@ func (h *host) recover() {
 	leaderOf(h)
 }
 
+// restart starts a member on a virtual site again, and waits until it listens. Run opens the control port in the background.
 func (h *host) restart() {
+	h.t.Helper()
 	h.halt()
 	h.open()
 	h.run()
+	h.until("the control port", func() error {
+		conn, err := h.site.streams.DialFrom(h.ctx(), h.addr, h.control()) // no partition separates a host from itself
+		if err != nil {
+			return err
+		}
+		return conn.Close()
+	})
 }
 
 func (h *host) splitFinding() (found *overlaydv1.Finding) {
