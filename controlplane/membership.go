@@ -259,7 +259,7 @@ func (m *member) rejoin(ctx context.Context, t identity.Token, remotes []string,
 	if err := m.creds.useKeys(res.GossipKeys, res.Managers); err != nil {
 		return nil, err
 	}
-	m.health.Set(otherAuthority, "", nil)
+	m.clearAuthority()
 	m.log.Info("this node is back in its cluster, with a certificate of its new authority", "expires", creds.NotAfter())
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()

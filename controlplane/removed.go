@@ -38,21 +38,37 @@ const (
 	rejoinFix = "run `overlayctl join` here with a new token, which `overlayctl token show` on a manager prints; endpoints stay"
 )
 
-var otherAuthority = &health.Check{
-	Name: "authority", Loss: true, Effect: "this node cannot receive or make changes", Remedy: rejoinFix,
-	Level: slog.LevelError, Message: "the authority of the cluster was replaced while this node was away; " + rejoinFix,
+var (
+	laterAuthority = &health.Check{
+		Name: "authority", Loss: true, Effect: "this node cannot receive or make changes", Remedy: rejoinFix,
+		Level: slog.LevelError, Message: "the authority of the cluster was replaced while this node was away; " + rejoinFix,
+	}
+	earlierAuthority = &health.Check{
+		Name: "authority", Loss: true, Effect: "this node cannot receive or make changes",
+		Remedy: "start the other managers, and run `overlayctl doctor` on that one; if it was restored from a backup, " + rejoinFix,
+		Level:  slog.LevelWarn, Message: "a manager has an earlier CA than this node, and no sync with another one succeeds",
+	}
+)
+
+// clearAuthority ends the problems with a manager's CA.
+func (m *member) clearAuthority() {
+	m.health.Set(laterAuthority, "", nil)
+	m.health.Set(earlierAuthority, "", nil)
 }
 
-// synced diagnoses a failed sync: the managers may have rotated the CA or removed this node.
+// synced diagnoses a failed sync: this node or a manager may have missed a CA rotation, or this node was removed.
 func (m *member) synced(ctx context.Context, err error) {
-	if err == nil {
-		m.health.Set(otherAuthority, "", nil)
+	switch {
+	case err == nil:
+		m.clearAuthority()
 		return
-	}
-	if errors.Is(err, identity.ErrOtherAuthority) {
-		m.health.SetText(otherAuthority, "",
+	case errors.Is(err, identity.ErrLaterAuthority):
+		m.health.Set(earlierAuthority, "", nil)
+		m.health.SetText(laterAuthority, "",
 			"the authority of the cluster was replaced while this node was away, "+
 				"and the managers and this node do not trust each other any more")
+	case errors.Is(err, identity.ErrOtherAuthority) && m.health.Text(laterAuthority, "") == "":
+		m.health.SetText(earlierAuthority, "", earlierAuthority.Message, "error", err)
 	}
 	if ctx.Err() == nil && m.missing(ctx) && loop.Sleep(ctx, membershipAgain) && m.missing(ctx) {
 		m.log.Warn("this node was removed from the cluster while it was away; deleting its keys, and no longer forwarding for the cluster")

@@ -82,7 +82,7 @@ func (n *Node) findings(now time.Time) []*overlaydv1.Finding {
 			"synchronize both clocks, for example with `timedatectl set-ntp true`")
 	}
 	switch c := m.creds.Load(); {
-	case m.health.Text(otherAuthority, "") != "": // the node needs a token, and a renewal would not help
+	case m.health.Text(laterAuthority, "") != "": // the node needs a token, and a renewal would not help
 	case !c.InTime(now):
 		add(api.WeightLoss, "certificate", fmt.Sprintf("the other nodes refuse this one, whose certificate is valid from %s to %s, "+
 			"while its clock says %s: it gets a new one as soon as a manager answers; "+

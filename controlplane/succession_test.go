@@ -150,22 +150,66 @@ func TestRotateAuthority(t *testing.T) {
 	})
 }
 
+// rotateWithout rotates the CA while a host is cut off. The partition stays.
+func (h *host) rotateWithout(away *host) {
+	h.t.Helper()
+	h.site.cutOff(away)
+	if err := h.RotateAuthority(h.ctx(), true); err != nil {
+		h.t.Fatal(err)
+	}
+	h.until("the end of the rotation", func() error {
+		at, err := h.Authority(h.ctx())
+		if err == nil && at.Step != "" {
+			err = fmt.Errorf("it is %+v", at)
+		}
+		return err
+	})
+}
+
+// awaitAuthorityProblem waits until the problem of the check "authority" begins with want. "" = there is none.
+func (h *host) awaitAuthorityProblem(want string) {
+	h.t.Helper()
+	h.until("the finding about the CA", func() error {
+		got := ""
+		for _, f := range h.Findings() {
+			if f.Check == "authority" {
+				got += f.Problem
+			}
+		}
+		if !strings.HasPrefix(got, want) || (want == "" && got != "") {
+			return fmt.Errorf("it is %q, want %q", got, want)
+		}
+		return nil
+	})
+}
+
+// TestWhoMissedTheRotation checks that only the node with the earlier CA says that it was away.
+func TestWhoMissedTheRotation(t *testing.T) {
+	virtual(t, func(t *testing.T, s *site) {
+		a, b, away, w := s.threeManagers()
+		former, keys := a.member.Load().creds.Load(), a.keysOf()
+		a.rotateWithout(away)
+		replaced(former, keys, a, b, w)
+
+		s.cutOff()
+		a.halt()
+		b.halt()
+		w.restart()
+		w.awaitAuthorityProblem("a manager has an earlier CA than this node")
+
+		a.restart()
+		b.restart()
+		w.awaitAuthorityProblem("")
+		away.awaitAuthorityProblem("the authority of the cluster was replaced while this node was away")
+	})
+}
+
 // TestReadmitManager brings back a manager that has missed a rotation. Until Raft has caught up, its own store has the former CA.
 func TestReadmitManager(t *testing.T) {
 	virtual(t, func(t *testing.T, s *site) {
 		a, _, away, _ := s.threeManagers()
 		former := away.member.Load().creds.Load()
-		s.cutOff(away)
-		if err := a.RotateAuthority(a.ctx(), true); err != nil {
-			t.Fatal(err)
-		}
-		a.until("the end of the rotation", func() error {
-			at, err := a.Authority(a.ctx())
-			if err == nil && at.Step != "" {
-				err = fmt.Errorf("it is %+v", at)
-			}
-			return err
-		})
+		a.rotateWithout(away)
 		now, err := a.Tokens(a.ctx())
 		if err != nil {
 			t.Fatal(err)

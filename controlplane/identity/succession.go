@@ -12,9 +12,13 @@ import (
 // A CA rotation has three steps: all nodes trust both CAs, all get certificates from the new CA, and the old CA is
 // removed. NotBefore orders the CAs. It serves as a generation number, not as a real time.
 
-// ErrOtherAuthority means that the peer claims the same cluster but uses a CA that this node does not trust. This
-// happens when the node has missed a CA rotation.
-var ErrOtherAuthority = errors.New("the cluster has another authority now")
+var (
+	// ErrOtherAuthority means that the peer claims the same cluster but uses a CA that this node does not trust. One of
+	// the two has missed a CA rotation.
+	ErrOtherAuthority = errors.New("it has another CA of this cluster")
+	// ErrLaterAuthority is the ErrOtherAuthority of a node that has missed the rotation itself.
+	ErrLaterAuthority = fmt.Errorf("%w, which has replaced that of this node", ErrOtherAuthority)
+)
 
 // NewSuccessor creates the CA that replaces a.
 func (a *Authority) NewSuccessor() (*Authority, error) {
@@ -99,7 +103,10 @@ func (c *Credentials) classifyAuthority(shown []*x509.Certificate, err error) er
 	if bad != nil || cluster != c.id.ClusterID || shown[0].CheckSignatureFrom(ca) != nil {
 		return err
 	}
-	return ErrOtherAuthority
+	if ca.NotBefore.Before(c.ca.NotBefore) {
+		return ErrOtherAuthority
+	}
+	return ErrLaterAuthority
 }
 
 // Readmitted returns credentials with a certificate for the same key from a previously untrusted CA. The caller must
