@@ -117,6 +117,21 @@ func (h *dockerHost) pid(container string) int {
 	return pid
 }
 
+// shim is the process of containerd that is the parent of a container.
+func (h *dockerHost) shim(container string) int {
+	h.t.Helper()
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", h.pid(container)))
+	if err != nil {
+		h.t.Fatal(err)
+	}
+	_, rest, _ := strings.Cut(string(status), "\nPPid:")
+	var parent int
+	if _, err := fmt.Sscan(rest, &parent); err != nil || parent <= 1 {
+		h.t.Fatalf("%s has no shim; the status of its process is\n%s", container, status)
+	}
+	return parent
+}
+
 func (h *dockerHost) process(container string) (int, error) {
 	out, err := h.run("inspect", "--format", "{{.State.Pid}}", container)
 	if err != nil {

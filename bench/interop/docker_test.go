@@ -221,8 +221,10 @@ func TestDocker(t *testing.T) {
 	// reboot simulates a reboot of the first host, with state as its stored replica if not nil.
 	copyFile := filepath.Join(a.dir, "copy.pb")
 	reboot := func(t *testing.T, state []byte) {
-		pid := a.pid("web")
-		if err := errors.Join(a.Kill(), unix.Kill(pid, unix.SIGKILL)); err != nil {
+		// A shim that survived would send the container's exit to the next dockerd, which would take it for that of the
+		// restarted container, again and again (moby/moby#48912).
+		shim, pid := a.shim("web"), a.pid("web")
+		if err := errors.Join(a.Kill(), unix.Kill(shim, unix.SIGKILL), unix.Kill(pid, unix.SIGKILL)); err != nil {
 			t.Fatal(err)
 		}
 		a.kill()
