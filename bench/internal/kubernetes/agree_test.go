@@ -142,21 +142,20 @@ func (c *cluster) proxiesHave(all map[string]*pod) error {
 
 // askName returns the name of the pod that answers at an address.
 func (p *pod) askName(address string) (name string, err error) {
-	// An address that leads nowhere shows in the handshake. After that the pod is chosen, and a busy machine may delay its answer.
-	const connectTime, answerTime = 5 * time.Second, time.Minute
+	const timeout = 5 * time.Second
 	ns, err := link.OpenNamespace(fmt.Sprintf("/proc/%d/ns/net", p.pid))
 	if err != nil {
 		return "", err
 	}
 	defer ns.Close()
 	err = ns.Do(func() error {
-		conn, err := net.DialTimeout("tcp", net.JoinHostPort(address, workloadPort), connectTime)
+		conn, err := net.DialTimeout("tcp", net.JoinHostPort(address, workloadPort), timeout)
 		if err != nil {
 			return err
 		}
 		defer conn.Close()
 		_, err = io.WriteString(conn, "GET /hostname HTTP/1.0\r\n\r\n")
-		if err = cmp.Or(err, conn.SetDeadline(time.Now().Add(answerTime))); err != nil {
+		if err = cmp.Or(err, conn.SetDeadline(time.Now().Add(timeout))); err != nil {
 			return err
 		}
 		answer, err := io.ReadAll(conn)
