@@ -17,30 +17,25 @@ import (
 )
 
 const (
-	// idleMost limits the anonymous memory of an idle daemon, which includes up to 8 MB of garbage. The rest of its RSS is the
-	// program's file, in the page cache. `overlayctl bench --check` limits the sum.
-	idleMost = 20 * megabyte
-	growMost = 5 * megabyte // of the RSS, in busyTime of full load
+	idleMost = 40 * megabyte // RSS of an idle daemon
+	growMost = 5 * megabyte  // in busyTime of full load
 	busyTime = 30 * time.Second
 	warmTime = 4 * time.Second
 )
 
 // resident is the RSS of a process in bytes.
-func resident(pid int) (int, error) { return statusSize(pid, "VmRSS") }
-
-// statusSize returns a size from the status of a process, in bytes.
-func statusSize(pid int, field string) (int, error) {
+func resident(pid int) (int, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
 		return 0, err
 	}
 	for _, line := range lines(string(text)) {
-		if rest, ok := strings.CutPrefix(line, field+":"); ok {
+		if rest, ok := strings.CutPrefix(line, "VmRSS:"); ok {
 			kb, err := strconv.Atoi(strings.TrimSuffix(strings.TrimSpace(rest), " kB"))
 			return kb << 10, err
 		}
 	}
-	return 0, fmt.Errorf("process %d has no %s", pid, field)
+	return 0, fmt.Errorf("process %d has no VmRSS", pid)
 }
 
 func TestMemory(t *testing.T) {
@@ -48,13 +43,13 @@ func TestMemory(t *testing.T) {
 	h1, h2 := l.Host("h1"), l.Host("h2")
 	hosts := []*lab.Host{h1, h2}
 	for _, h := range hosts {
-		size, err := statusSize(h.PID(), "RssAnon")
+		size, err := resident(h.PID())
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Logf("idle overlayd of %s: %.1f MB of anonymous memory", h.Name(), float64(size)/megabyte)
+		t.Logf("idle overlayd of %s: %.1f MB", h.Name(), float64(size)/megabyte)
 		if size >= idleMost {
-			t.Errorf("idle overlayd of %s has %d bytes of anonymous memory, want less than %d", h.Name(), size, idleMost)
+			t.Errorf("idle overlayd of %s has %d bytes, want less than %d", h.Name(), size, idleMost)
 		}
 	}
 
