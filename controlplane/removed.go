@@ -45,8 +45,9 @@ var (
 	}
 	earlierAuthority = &health.Check{
 		Name: "authority", Loss: true, Effect: "this node cannot receive or make changes",
-		Remedy: "start the other managers, and run `overlayctl doctor` on that one; if it was restored from a backup, " + rejoinFix,
-		Level:  slog.LevelWarn, Message: "a manager has an earlier CA than this node, and no sync with another one succeeds",
+		Remedy: "start all managers, and run `overlayctl doctor` on each; if the cluster was restored from a backup, " +
+			"run `overlayctl node rm --force` for this node on a manager, and `overlayctl leave --force` here, and join again",
+		Level: slog.LevelWarn, Message: "a manager has an earlier CA than this node, and no sync with another one succeeds",
 	}
 )
 

@@ -204,6 +204,40 @@ func TestWhoMissedTheRotation(t *testing.T) {
 	})
 }
 
+// TestRestoreEarlierAuthority restores a backup from before a rotation on an empty host at the manager's address. The worker
+// follows the remedy of its finding. The backup has its former key, so it needs a new ID.
+func TestRestoreEarlierAuthority(t *testing.T) {
+	virtual(t, func(t *testing.T, s *site) {
+		a, w := s.host(), s.host()
+		w.join("w", a.init("a").Worker, a)
+		backup, id := a.backup(), w.id()
+		former, keys := a.member.Load().creds.Load(), a.keysOf()
+		if err := a.RotateAuthority(a.ctx(), false); err != nil {
+			t.Fatal(err)
+		}
+		replaced(former, keys, a, w)
+
+		a.halt()
+		a.dir = t.TempDir() + "/data"
+		a.open()
+		a.run()
+		a.restore(backup, a.options("new"))
+		w.awaitAuthorityProblem("a manager has an earlier CA than this node")
+
+		now, err := a.Tokens(a.ctx())
+		if err != nil {
+			t.Fatal(err)
+		}
+		a.propose(remove(id, true))
+		if err := w.Leave(w.ctx(), true); err != nil {
+			t.Fatal(err)
+		}
+		w.join("w", now.Worker, a)
+		w.propose(network("blue", 1))
+		w.awaitAuthorityProblem("")
+	})
+}
+
 // TestReadmitManager brings back a manager that has missed a rotation. Until Raft has caught up, its own store has the former CA.
 func TestReadmitManager(t *testing.T) {
 	virtual(t, func(t *testing.T, s *site) {
