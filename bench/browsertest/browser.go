@@ -103,8 +103,20 @@ func Open(t *testing.T, start func(*exec.Cmd) error, url string) *Browser {
 	for _, domain := range []string{"Page", "Runtime", "Log"} {
 		b.Call(domain+".enable", nil, nil)
 	}
-	b.Call("Page.navigate", map[string]any{"url": url}, nil)
+	b.Visit(url)
 	return b
+}
+
+// Visit loads another document, and waits until all of it is there. The browser shows the top of a page before it has
+// parsed the rest.
+func (b *Browser) Visit(url string) {
+	b.t.Helper()
+	b.Eval("document.isPrevious = true") // the URL cannot tell the documents apart, because a page may change it
+	b.Call("Page.navigate", map[string]any{"url": url}, nil)
+	b.Until("load", func() (bool, string) {
+		state := b.Eval("document.isPrevious ? 'the previous page' : document.readyState")
+		return state == "complete", state
+	})
 }
 
 func (b *Browser) read(from io.Reader) {

@@ -25,14 +25,6 @@ func (r recording) page(number ...string) string {
 	return "file://" + file
 }
 
-func visit(b *browsertest.Browser, url string) {
-	b.Call("Page.navigate", map[string]any{"url": url}, nil)
-	b.Until("load", func() (bool, string) {
-		state := b.Eval("location.href + ' ' + document.readyState")
-		return state == url+" complete", state
-	})
-}
-
 // resize types a size and returns the outcome.
 func resize(b *browsertest.Browser, size int) string {
 	return b.Eval(fmt.Sprintf(`{ const field = document.getElementById("size"); field.value = %d; field.dispatchEvent(new Event("change")); }
@@ -80,13 +72,13 @@ func TestPage(t *testing.T) {
 	b.Eval(`document.getElementById("df").click()`)
 	b.Shows("“fragmentation needed” is filtered", "40 00")
 
-	visit(b, r.page("1"))
+	b.Visit(r.page("1"))
 	b.Shows("ARP request", "no inner IP packet")
 
 	// A packet that was really lost goes on, once it is small enough.
 	linktest.Must(t, r.ping(1400, false))
 	linktest.Await(t, "the datagram at the router", func() bool { return len(r.latest().Way) == 2 })
-	visit(b, r.page())
+	b.Visit(r.page())
 	b.Shows("Dropped silently", "last seen entering the router")
 	resize(b, 1000)
 	b.Eval(`document.querySelector("#way .router button").click()`)
@@ -95,7 +87,7 @@ func TestPage(t *testing.T) {
 	for summary, payload := range map[string][]byte{"encrypted frame": encrypted(), "malformed datagram": {8, 0, 0}} {
 		r.send(payload)
 		linktest.Await(t, "the datagram at h2", func() bool { return r.latest().summary() == summary && r.latest().arrived() })
-		visit(b, r.page())
+		b.Visit(r.page())
 		b.Shows(summary, "no inner IP packet")
 		for step := 2; step <= 7; step++ {
 			next(fmt.Sprintf("%d of 7", step))
@@ -148,7 +140,7 @@ func TestPageTellsTheTruth(t *testing.T) {
 			r.sh(r.Lab.Router(), c.onRouter)
 		}
 		linktest.Must(t, r.ping(84, true))
-		visit(b, r.page())
+		b.Visit(r.page())
 		if got := resize(b, c.fits); got != "arrives" {
 			t.Errorf("%s: the page says %q of %d bytes", c.name, got, c.fits)
 		}
