@@ -84,7 +84,7 @@ func newCommand(sys system) *cobra.Command {
 	var (
 		file, logLevel, socket, metrics, peerMetrics, dataDir string
 		disable, clampMSS                                     []string
-		check, routesOnly, withHandover                       bool
+		check, routesOnly, withHandover, showVersion          bool
 	)
 	cmd := &cobra.Command{
 		Use:   "overlayd",
@@ -97,7 +97,6 @@ Exit codes: 0 after such a signal, 1 if something failed, 2 if the command line
 or the configuration file is wrong.`,
 		SilenceErrors:     true,
 		SilenceUsage:      true,
-		Version:           api.VersionLine(api.BuildVersion()),
 		CompletionOptions: cobra.CompletionOptions{DisableDefaultCmd: true},
 	}
 	flags := cmd.Flags()
@@ -118,16 +117,21 @@ or the configuration file is wrong.`,
 	flags.BoolVar(&routesOnly, "routes-only", false,
 		"install the routes and rules that guard encrypted subnets, the VXLAN port and restricted ports, and exit")
 	flags.StringVar(&socket, "socket", config.DefaultSocket, "`path` of the local API's socket; overrides the key socket")
-	cmd.SetVersionTemplate("overlayd {{.Version}}\n")
+	// cobra's own flag needs a template for this format. A template can call any method, so the linker would keep them all.
+	flags.BoolVarP(&showVersion, "version", "v", false, "version for overlayd")
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
 	cmd.Args = func(_ *cobra.Command, args []string) error {
-		if len(args) > 0 {
+		if len(args) > 0 && !showVersion {
 			return usageError{fmt.Errorf("unexpected argument %q", args[0])}
 		}
 		return nil
 	}
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if showVersion {
+			_, err := fmt.Fprintln(cmd.OutOrStdout(), "overlayd", api.VersionLine(api.BuildVersion()))
+			return err
+		}
 		var over []config.Override
 		for _, o := range []config.Override{
 			{Key: "clamp_mss", Values: clampMSS},

@@ -93,7 +93,7 @@ func TestManual(t *testing.T) {
 			have = append(have, name)
 		}
 	}
-	want := []string{"version"}
+	var want []string
 	newCommand(system{facts: func() (config.Facts, error) { return config.Facts{}, nil }}).Flags().VisitAll(func(f *pflag.Flag) { want = append(want, f.Name) })
 	slices.Sort(want)
 	slices.Sort(have)
@@ -134,7 +134,6 @@ var flagUsage = regexp.MustCompile(`(?m)^ +(?:-\w, +)?--([\w-]+)(?:.*\(default "
 func TestDocsFlags(t *testing.T) {
 	cmd := newCommand(system{facts: func() (config.Facts, error) { return config.Facts{}, nil }})
 	cmd.InitDefaultHelpFlag()
-	cmd.InitDefaultVersionFlag()
 	var want, have []string
 	for _, m := range flagUsage.FindAllStringSubmatch(cmd.Flags().FlagUsages(), -1) {
 		want = append(want, "--"+m[1]+" "+m[2])

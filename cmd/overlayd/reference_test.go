@@ -26,7 +26,6 @@ const referenceDir = root + "/docs/reference/"
 
 func TestReferenceFlags(t *testing.T) {
 	cmd := newCommand(system{facts: func() (config.Facts, error) { return config.Facts{Features: vtep.FeatureNames()}, nil }})
-	cmd.InitDefaultVersionFlag()
 	ref.Check(t, referenceDir+"commands.md", "overlayd", ref.Command(cmd))
 }
 
