@@ -117,7 +117,7 @@ func newMember(cfg *config.Config, tun *late, log *slog.Logger) (*member, error)
 		serves:   service.New(cp, a, here, name, log),
 		at:       advertise.New(cp, a, a.SelfChanged, confined, log),
 	}
-	m.pods = &pods.Directory{Tables: cp.Tables, Agent: api.NewClient(pods.Socket(cfg.Socket))}
+	m.pods = &pods.Directory{Tables: cp.Tables, Agent: api.NewOrchestratorClient(pods.Socket(cfg.Socket))}
 	m.confirm = &confirm.Service{Cluster: cp, Host: enforcer{m, tun}}
 	m.policies = &policies.Service{
 		Confirm:   m.confirm,

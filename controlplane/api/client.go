@@ -51,20 +51,7 @@ type Client struct {
 // NewClient returns a client for a unix socket. It connects on the first call. If that fails, the call's error wraps a
 // *DialError.
 func NewClient(socket string) *Client {
-	hc := &http.Client{Transport: &http.Transport{
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			var d net.Dialer
-			conn, err := d.DialContext(ctx, "unix", socket)
-			if err != nil && ctx.Err() == nil {
-				err = &DialError{Socket: socket, Err: err}
-			}
-			return conn, err
-		},
-		DisableCompression: true, // no benefit on a unix socket
-	}}
-	opts := []connect.ClientOption{
-		connect.WithReadMaxBytes(maxAnswer), connect.WithAcceptCompression("gzip", nil, nil), clusterversion.Relay(),
-	}
+	hc, opts := connection(socket)
 	return &Client{
 		NodeServiceClient:    overlaydv1connect.NewNodeServiceClient(hc, "http://overlayd", opts...),
 		ClusterServiceClient: overlaydv1connect.NewClusterServiceClient(hc, "http://overlayd", opts...),
@@ -87,6 +74,32 @@ func NewClient(socket string) *Client {
 		OrchestratorServiceClient: overlaydv1connect.NewOrchestratorServiceClient(hc, "http://overlayd", opts...),
 		http:                      hc,
 	}
+}
+
+// NewOrchestratorClient is NewClient for the socket of overlayd-kube alone. The daemon uses it, because the clients of the
+// other services would add megabytes to its binary.
+func NewOrchestratorClient(socket string) overlaydv1connect.OrchestratorServiceClient {
+	hc, opts := connection(socket)
+	return overlaydv1connect.NewOrchestratorServiceClient(hc, "http://overlayd", opts...)
+}
+
+// connection returns what the clients of all services on a socket share.
+func connection(socket string) (*http.Client, []connect.ClientOption) {
+	hc := &http.Client{Transport: &http.Transport{
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			var d net.Dialer
+			conn, err := d.DialContext(ctx, "unix", socket)
+			if err != nil && ctx.Err() == nil {
+				err = &DialError{Socket: socket, Err: err}
+			}
+			return conn, err
+		},
+		DisableCompression: true, // no benefit on a unix socket
+	}}
+	opts := []connect.ClientOption{
+		connect.WithReadMaxBytes(maxAnswer), connect.WithAcceptCompression("gzip", nil, nil), clusterversion.Relay(),
+	}
+	return hc, opts
 }
 
 // Close closes idle connections.

@@ -14,6 +14,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1/overlaydv1connect"
 	"github.com/overlayd/overlayd/controlplane/state"
 	"github.com/overlayd/overlayd/internal/text/lazyregexp"
 )
@@ -27,7 +28,7 @@ func Socket(daemon string) string { return filepath.Join(filepath.Dir(daemon), "
 // Directory finds pods and Services by their names.
 type Directory struct {
 	Tables func() *state.Replica
-	Agent  *api.Client // for Socket
+	Agent  overlaydv1connect.OrchestratorServiceClient // for Socket
 }
 
 // Match is the result of a lookup. A pod and a Service may share a name.
