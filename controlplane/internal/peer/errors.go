@@ -115,13 +115,18 @@ func isUnread(err error) bool {
 
 // Retry calls f until it succeeds, returns an error that is not transient, or ctx ends.
 func Retry[T any](ctx context.Context, f func() (T, error)) (T, error) {
+	// An attempt that only runs out of time says nothing about the leader: this host may be the slow one.
+	problem := "the request to the managers has run out of time"
 	for backoff := (loop.Backoff{Min: 50 * time.Millisecond, Max: time.Second}); ; {
 		res, err := f()
 		if !IsTransient(err) {
 			return res, err
 		}
+		if ctx.Err() == nil {
+			problem = "the managers have no leader"
+		}
 		if !loop.Sleep(ctx, backoff.Fail(time.Now())) {
-			return res, Errorf(connect.CodeUnavailable, "the managers have no leader: %w; see `overlayctl cluster status`", err)
+			return res, Errorf(connect.CodeUnavailable, "%s: %w; see `overlayctl cluster status`", problem, err)
 		}
 	}
 }
