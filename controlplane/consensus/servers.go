@@ -80,6 +80,10 @@ func (r *Raft) AddNonvoter(ctx context.Context, id, address string) error {
 		return fmt.Errorf("add server %s: %w", id, err)
 	}
 	return r.change(ctx, "add", id, func(s *session, id raft.ServerID, wait time.Duration) raft.IndexFuture {
+		isMember := slices.ContainsFunc(s.servers(), func(x Server) bool { return x.ID == string(id) })
+		if !isMember {
+			s.trans.dropProgress(id)
+		}
 		return s.raft.AddNonvoter(id, raft.ServerAddress(address), 0, wait)
 	})
 }

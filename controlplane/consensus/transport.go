@@ -204,6 +204,13 @@ func (t *transport) note(id raft.ServerID, term uint64, change func(*progress)) 
 	t.peers[id] = p
 }
 
+// dropProgress deletes the record of a former follower. It has deleted its log, so what it confirmed no longer holds.
+func (t *transport) dropProgress(id raft.ServerID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.peers, id)
+}
+
 // of returns the record of a follower in a term.
 func (t *transport) of(id string, term uint64) progress {
 	t.mu.Lock()
