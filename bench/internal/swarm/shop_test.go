@@ -6,11 +6,13 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -169,10 +171,17 @@ func fetch(h *host, port int, path string) (closed bool, err error) {
 	if hosttest.Emulated() {
 		timeout = slowAnswer
 	}
-	client := http.Client{Timeout: timeout, Transport: &http.Transport{DisableKeepAlives: true}}
+	// The error of a timeout is the same for a lost SYN and for a proxy that waits for its backend.
+	var connected atomic.Bool
+	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, network, address)
+		connected.Store(err == nil)
+		return conn, err
+	}
+	client := http.Client{Timeout: timeout, Transport: &http.Transport{DisableKeepAlives: true, DialContext: dial}}
 	res, err := client.Get(fmt.Sprintf("http://%s:%d%s", h.address(), port, path))
 	if err != nil {
-		return !os.IsTimeout(err), err
+		return !os.IsTimeout(err), fmt.Errorf("%w (connected: %t)", err, connected.Load())
 	}
 	defer res.Body.Close()
 	n, err := io.Copy(io.Discard, res.Body)
