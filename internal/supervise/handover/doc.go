@@ -8,7 +8,7 @@
 //	child.go       the daemon's process, and its notifications
 //	store.go       the descriptors, the lock and the listening socket
 //	peer.go        the protocol between supervisors
-//	pod.go         the phases that the two containers of a Kubernetes pod tell each other
+//	pod.go         what the containers of a Kubernetes pod tell each other and their next start
 //
 // Goroutines: two for the child, one that accepts, one that lingers, and one for each peer. Linux only.
 package handover

@@ -18,6 +18,9 @@ const Daemon, Agent = "daemon", "agent"
 // Deletion names a third phase file. The agent says in it whether the pod may end after SIGTERM.
 const Deletion = "deletion"
 
+// failureFile has the error with which the daemon's container last ended.
+const failureFile = "failure"
+
 // Phase is what a container does. It is one byte, so that a reader never sees half of a change.
 type Phase byte
 
@@ -97,4 +100,30 @@ func ReadPhase(dir, container string) Phase {
 	var phase [1]byte
 	_, _ = file.Read(phase[:]) // a failure leaves Absent
 	return Phase(phase[0])
+}
+
+// recordFailure leaves an error for the next start of the daemon's container. It does nothing outside a pod.
+func recordFailure(dir string, cause error) error {
+	if dir == "" {
+		return nil
+	}
+	err := os.WriteFile(filepath.Join(dir, failureFile), []byte(cause.Error()), 0o600)
+	if err != nil {
+		return fmt.Errorf("record the failure for the next start: %w", err)
+	}
+	return nil
+}
+
+// takeFailure returns and removes what recordFailure has left.
+func takeFailure(dir string) (cause string, failed bool) {
+	if dir == "" {
+		return "", false
+	}
+	path := filepath.Join(dir, failureFile)
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return "", false
+	}
+	_ = os.Remove(path) // a file that stays only delays one more start
+	return string(text), true
 }

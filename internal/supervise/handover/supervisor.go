@@ -2,6 +2,7 @@ package handover
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"net"
 	"slices"
@@ -20,12 +21,14 @@ type Limits struct {
 	Watchdog time.Duration // between two signs of life
 	Stop     time.Duration // for a daemon to end before a restart
 	Linger   time.Duration // for the agent of a deleted pod to decide, or for Kubernetes to replace that pod
+	Retry    time.Duration // for the former pod to serve, before a pod that has failed asks again
 }
 
 // DefaultLimits fit into a pod's default grace period of 30 s.
 func DefaultLimits() Limits {
 	return Limits{
 		Start: 20 * time.Second, Trial: time.Minute, Watchdog: 20 * time.Second, Stop: 15 * time.Second, Linger: 10 * time.Second,
+		Retry: time.Minute,
 	}
 }
 
@@ -49,6 +52,8 @@ type supervisor struct {
 	// asked is the peer that this supervisor has asked for the store. It gets the store back if the daemon fails.
 	asked  *peer
 	served bool // another supervisor has taken the store from this one, which therefore never asks for it
+	// askAfter delays the request for the store. A store that nobody holds is taken at once.
+	askAfter time.Time
 }
 
 // Run supervises the daemon until ctx is done and the node no longer needs it, or until the daemon has failed for good.
@@ -63,6 +68,7 @@ func Run(ctx context.Context, cfg Config) error {
 	s := &supervisor{Config: cfg, phase: phase, events: make(chan event), ended: make(chan struct{})}
 	defer close(s.ended)
 	defer s.keepOnly(nil)
+	s.delayAfterFailure()
 	for ctx.Err() == nil {
 		held, err := s.acquire(ctx)
 		if held == nil {
@@ -70,10 +76,21 @@ func Run(ctx context.Context, cfg Config) error {
 		}
 		err = s.own(ctx, held)
 		if err != nil {
-			return err
+			return errors.Join(err, recordFailure(cfg.PodDir, err))
 		}
 	}
 	return nil
+}
+
+// delayAfterFailure gives the former pod time to serve. The kubelet's first restarts come within seconds, and no pod can start on
+// the node during a trial whose agent does not work.
+func (s *supervisor) delayAfterFailure() {
+	cause, failed := takeFailure(s.PodDir)
+	if !failed {
+		return
+	}
+	s.Log.Warn("this pod's daemon has failed before; waiting before it takes over from another one", "cause", cause, "delay", s.Limits.Retry)
+	s.askAfter = time.Now().Add(s.Limits.Retry)
 }
 
 // acquire waits for the store. It returns nil if ctx is done first.
@@ -123,6 +140,9 @@ func (s *supervisor) connect() {
 // ask requests the store once. A pod whose agent cannot work leaves the running daemon alone.
 func (s *supervisor) ask() {
 	if s.served || s.asked != nil || len(s.peers) == 0 || !s.agentIs(Prepared, Ready) {
+		return
+	}
+	if time.Now().Before(s.askAfter) {
 		return
 	}
 	s.Log.Info("taking over from the running daemon")

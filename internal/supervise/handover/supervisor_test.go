@@ -270,6 +270,36 @@ func TestAgentDecidesTheTrial(t *testing.T) {
 	h.servedBy("new")
 }
 
+func TestFailedPodWaitsBeforeItAsksAgain(t *testing.T) {
+	h := newHost(t)
+	old := h.start("old", "")
+	h.servedBy("old")
+	pod := t.TempDir()
+	agent, err := CreatePhaseFile(pod, Agent)
+	h.must(err)
+	defer agent.Close()
+	h.must(agent.Set(Ready))
+	h.limits.Retry = time.Hour
+	h.ends(h.start("failing", pod), "exit status 1") // a first attempt does not wait
+	h.servedBy("old")
+
+	h.limits.Retry = 20 * pollEvery
+	began := time.Now()
+	h.ends(h.start("failing", pod), "exit status 1")
+	if took := time.Since(began); took < h.limits.Retry {
+		t.Errorf("the second attempt was over after %v, before its delay of %v", took, h.limits.Retry)
+	}
+	h.servedBy("old")
+
+	// A node without a daemon does not wait.
+	old.cancel()
+	h.ends(old, "<nil>")
+	h.must(os.Remove(h.dir + "/data"))
+	h.limits.Retry = time.Hour
+	h.start("new", pod)
+	h.servedBy("new")
+}
+
 func TestDeletedPodServesUntilDismissed(t *testing.T) {
 	h := newHost(t)
 	pod := t.TempDir()
