@@ -118,6 +118,14 @@ func (all contacts) confirm(ctx context.Context, paths func() []vtep.PathStatus)
 	const timeout, every = time.Second, 100 * time.Millisecond
 	end := time.Now().Add(timeout)
 	all.reach(ctx, paths(), func(p vtep.PathStatus) bool { return unanswered(p) || len(p.Tests) > 0 && p.Tests[0].Back == 0 }, false)
+	// A stalled node may have answered only now. Its port counts as closed only if it misses the probes after that too.
+	answersButSilent := func(p vtep.PathStatus) bool {
+		c := all[p.Peer]
+		return c != nil && c.Contact == facts.Answers && unanswered(p)
+	}
+	if slices.ContainsFunc(paths(), answersButSilent) {
+		end = time.Now().Add(timeout)
+	}
 	for {
 		now := paths()
 		someSilent := slices.ContainsFunc(now, func(p vtep.PathStatus) bool { return all[p.Peer] != nil && unanswered(p) })
