@@ -89,7 +89,8 @@ func (s *supervisor) delayAfterFailure() {
 	if !failed {
 		return
 	}
-	s.Log.Warn("this pod's daemon has failed before; waiting before it takes over from another one", "cause", cause, "delay", s.Limits.Retry)
+	s.Log.Warn("this pod's daemon has failed before; waiting before it takes over from another one",
+		"cause", cause, "delay", s.Limits.Retry)
 	s.askAfter = time.Now().Add(s.Limits.Retry)
 }
 
