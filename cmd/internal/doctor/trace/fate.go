@@ -377,6 +377,10 @@ func (t *Track) resolve(f *Fate, s *scene, depth int) bool {
 	if verdict.Is(followed.End, cause.StepBridgeNoPort) && verdict.Is(s.cause(), cause.StepDefaultOnLink) {
 		return false
 	}
+	// The destination is on the link, so the route to a silent gateway says more than a request that has left.
+	if s.stack.detours() && followed.End.Outcome == api.OutcomeUnknown {
+		return false
+	}
 	*f = followed
 	if s.role == reply && !f.End.Reply {
 		f.End.Decision += ", so the reply is not sent"

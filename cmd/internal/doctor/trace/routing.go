@@ -41,6 +41,11 @@ type RouteChoice struct {
 // RouteOf looks up a packet that comes in by a device, or that starts here if in is "". It acts in the namespace of the calling thread.
 // src may be invalid.
 func RouteOf(src, dst netip.Addr, in string) (*RouteChoice, error) {
+	return routeOfFlow(Flow{Src: netip.AddrPortFrom(src, 0), Dst: netip.AddrPortFrom(dst, 0)}, in)
+}
+
+// routeOfFlow is RouteOf with the protocol and the ports, which a routing rule may match.
+func routeOfFlow(f Flow, in string) (*RouteChoice, error) {
 	var from *device
 	if in != "" {
 		l, err := netlink.LinkByName(in)
@@ -49,7 +54,7 @@ func RouteOf(src, dst netip.Addr, in string) (*RouteChoice, error) {
 		}
 		from = &device{Device: netdev.Device{Index: l.Attrs().Index}}
 	}
-	f := Flow{Src: netip.AddrPortFrom(src, 0), Dst: netip.AddrPortFrom(dst, 0)}
+	dst := f.Dst.Addr()
 	r, err := lookUp(f, from, 0)
 	if err != nil {
 		return nil, err
@@ -78,7 +83,7 @@ func RouteOf(src, dst netip.Addr, in string) (*RouteChoice, error) {
 		return w, nil
 	}
 	rules, _ := nldump.Rules(family)
-	w.Rule = selecting(rules, w.Table, src, dst, cmp.Or(in, "lo"))
+	w.Rule = selecting(rules, w.Table, f, cmp.Or(in, "lo"))
 	for _, r := range main {
 		if p := routes.Destination(&r); p.Contains(dst) && !routes.IsDefault(p) && p.Bits() > w.Main.Bits() {
 			w.Main = p
@@ -108,9 +113,9 @@ func nextBest(all []netlink.Route, dst netip.Addr, except int) *RouteChoice {
 // routeBy returns the route by which a packet has left on a device. It returns nil if the lookup leads elsewhere, as it may without the
 // packet's mark. It acts in the namespace of the calling thread.
 func routeBy(f Flow, in, out *device) *RouteChoice {
-	w, err := RouteOf(f.Src.Addr(), f.Dst.Addr(), nameOf(in))
+	w, err := routeOfFlow(f, nameOf(in))
 	if err != nil { // NAT may have changed the source
-		w, err = RouteOf(netip.Addr{}, f.Dst.Addr(), "")
+		w, err = routeOfFlow(Flow{Protocol: f.Protocol, Dst: f.Dst}, "")
 	}
 	if err != nil || w.Device != out.Name && w.Device != nameOf(out.bridge) {
 		return nil
@@ -159,15 +164,20 @@ func prefixOf(n *net.IPNet) netip.Prefix {
 	return netip.PrefixFrom(address(n.IP), bits)
 }
 
-// selecting returns the first rule that sends a packet without a mark to a table, or nil. It ignores ports.
-func selecting(rules []netlink.Rule, table int, src, dst netip.Addr, in string) *netlink.Rule {
-	covers := func(n *net.IPNet, a netip.Addr) bool { return n == nil || prefixOf(n).Contains(a) }
+// selecting returns the first rule that sends a packet without a mark to a table, or nil.
+func selecting(rules []netlink.Rule, table int, f Flow, in string) *netlink.Rule {
+	covers := func(n *net.IPNet, ports *netlink.RulePortRange, end netip.AddrPort) bool {
+		hasAddress := n == nil || prefixOf(n).Contains(end.Addr())
+		hasPort := ports == nil || ports.Start <= end.Port() && end.Port() <= ports.End
+		return hasAddress && hasPort
+	}
 	for i, r := range rules {
 		if r.Table != table {
 			continue
 		}
 		matchesDevice := r.IifName == "" || r.IifName == in
-		matches := covers(r.Src, src) && covers(r.Dst, dst) && r.Mark == 0 && matchesDevice
+		matchesProtocol := r.IPProto == 0 || r.IPProto == int(f.Protocol)
+		matches := covers(r.Src, r.Sport, f.Src) && covers(r.Dst, r.Dport, f.Dst) && r.Mark == 0 && matchesDevice && matchesProtocol
 		if matches != r.Invert {
 			return &rules[i]
 		}
@@ -251,7 +261,24 @@ func selector(r *netlink.Rule) string {
 	if r.IifName != "" {
 		words = append(words, "iif "+r.IifName)
 	}
+	if r.IPProto != 0 {
+		names := map[int]string{unix.IPPROTO_TCP: "tcp", unix.IPPROTO_UDP: "udp"}
+		words = append(words, "ipproto "+cmp.Or(names[r.IPProto], fmt.Sprint(r.IPProto)))
+	}
+	if r.Sport != nil {
+		words = append(words, "sport "+portRange(r.Sport))
+	}
+	if r.Dport != nil {
+		words = append(words, "dport "+portRange(r.Dport))
+	}
 	return strings.Join(words, " ")
+}
+
+func portRange(r *netlink.RulePortRange) string {
+	if r.Start == r.End {
+		return fmt.Sprint(r.Start)
+	}
+	return fmt.Sprintf("%d-%d", r.Start, r.End)
 }
 
 // ip returns the command for the routes of the way's family.

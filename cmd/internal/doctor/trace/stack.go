@@ -153,6 +153,13 @@ func (k *stackScene) readNextHop() {
 
 func (k *stackScene) nextHop() netip.Addr { return cmp.Or(k.route.gateway, k.after.Dst.Addr()) }
 
+// detours reports whether the route leads to a gateway, although the destination is in a subnet of the outgoing device.
+func (k *stackScene) detours() bool {
+	dst := k.after.Dst.Addr()
+	onLink := slices.ContainsFunc(k.route.out.Addresses, func(p netip.Prefix) bool { return p.Contains(dst) })
+	return onLink && k.nextHop() != dst
+}
+
 func (k *stackScene) readSockets(tunnel bool) {
 	f := k.after
 	if f.Protocol == header.ProtoICMP {

@@ -104,11 +104,14 @@ func TestClaim(t *testing.T) {
 
 // TestDiverts names the rule that selects a table, and a fix ahead of it.
 func TestDiverts(t *testing.T) {
-	src, dst := web.Src.Addr(), web.Dst.Addr()
+	dst := web.Dst.Addr()
 	_, other, _ := net.ParseCIDR("198.51.100.0/24")
 	rules := []netlink.Rule{
 		{Priority: 10, Table: 7, Src: other}, {Priority: 20, Table: 7, Mark: 1}, {Priority: 30, Table: 7, IifName: "lo"}, {Priority: 40, Table: 8},
 		{Priority: 50, Table: 7, Mark: 0x711e, Invert: true},
+		{Priority: 60, Table: 6, IPProto: unix.IPPROTO_UDP}, {Priority: 61, Table: 6, Dport: netlink.NewRulePortRange(81, 90)},
+		{Priority: 62, Table: 6, Sport: netlink.NewRulePortRange(80, 80)},
+		{Priority: 63, Table: 6, IPProto: unix.IPPROTO_TCP, Sport: netlink.NewRulePortRange(1024, 65535), Dport: netlink.NewRulePortRange(80, 80)},
 	}
 	for _, c := range []struct {
 		table       int
@@ -116,13 +119,32 @@ func TestDiverts(t *testing.T) {
 	}{
 		{7, "10.244.2.0/24", "of table 7 leads to tun0, and the routing rule 50 (not from all fwmark 0x711e) selects that table run `ip rule add to 10.244.2.0/24 lookup main pref 49`"},
 		{7, "", "`ip route show table 7`"},
+		{6, "", "the routing rule 63 (from all ipproto tcp sport 1024-65535 dport 80) selects"},
 		{9, "10.244.2.0/24", "of table 9 leads to tun0 see `ip rule`"},
 		{unix.RT_TABLE_MAIN, "", "the route leads to tun0 see `ip route get 10.244.2.2`"},
 	} {
-		w := RouteChoice{To: dst, Device: "tun0", Table: c.table, Rule: selecting(rules, c.table, src, dst, "eth0")}
+		w := RouteChoice{To: dst, Device: "tun0", Table: c.table, Rule: selecting(rules, c.table, web, "eth0")}
 		w.Main, _ = netip.ParsePrefix(c.main)
 		if s := w.Diverts("", new(Place).command); !strings.Contains(s.Reason+" "+s.Remedy, c.words) {
 			t.Errorf("table %d: %v", c.table, s)
+		}
+	}
+}
+
+func TestDetours(t *testing.T) {
+	gateway := netip.MustParseAddr("10.244.1.1")
+	for name, c := range map[string]struct {
+		flow    Flow
+		gateway netip.Addr
+		want    bool
+	}{
+		"on the link":               {toDB, netip.Addr{}, false},
+		"on the link, by a gateway": {toDB, gateway, true},
+		"in another subnet":         {web, gateway, false},
+	} {
+		k := stackScene{after: c.flow, route: route{out: newSite(c.flow).web, gateway: c.gateway}}
+		if got := k.detours(); got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}
 }
