@@ -17,6 +17,7 @@ const (
 	StepNotFollowed       ID = "not_followed"
 	StepDatagramLeft      ID = "not_followed.datagram"
 	StepReplyLeft         ID = "not_followed.reply"
+	StepReplyUnseen       ID = "not_followed.reply.unseen"
 	StepByGateway         ID = "not_followed.gateway"
 	StepTranslated        ID = "not_followed.nat"
 	StepFlooded           ID = "not_followed.flooded"
@@ -140,6 +141,14 @@ var _ = register([]Entry{
 		Decision:  "{what} leaves this host intact",
 		Reason:    "if the client does not get it, it is lost on the way from here to {destination}, or on that host",
 		Fix:       "run `tcpdump -ni any host {source}` on {destination} while the client tries",
+	},
+	{
+		ID:        StepReplyUnseen,
+		StepCheck: "answer",
+		Decision:  "the reply leaves by {device}, and is not seen on the host",
+		Reason: "the request was seen there" +
+			"[wrong:; it came from the MAC address {mac}, and the reply goes to {wrong}]",
+		Fix: "see `{enter}ip neigh` and `{enter}ip route`, and the network behind {device}",
 	},
 	{
 		ID:        StepByGateway,

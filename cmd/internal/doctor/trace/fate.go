@@ -251,6 +251,8 @@ func (t *Track) judgeReturn(f *Fate, there, back leg) {
 		f.End = t.at(HostName, verdict.Unknown(cause.StepOtherVTEP, tunnelArgs(cmp.Or(t.observer.tunnels(last.vni)...), args)))
 		f.End.Reply = true
 	case t.reported(f, last):
+	case !onHost && came != nil && came.device.place.isHost():
+		f.End = t.at(last.device.place.Name, unseenOnHost(there.last(), last))
 	default:
 		args := cause.Args{"what": "the reply", "source": last.handled().Src.Addr(), "destination": to}
 		f.End = t.at("path to "+to.String(), verdict.Unknown(cause.StepReplyLeft, args))
@@ -263,6 +265,16 @@ func (t *Track) judgeReturn(f *Fate, there, back leg) {
 			f.End = t.at(HostName, verdict.Unknown(cause.StepOtherUplink, args))
 		}
 	}
+}
+
+// unseenOnHost returns the step for a reply that has left its container and has not appeared on the host, which did show the request.
+func unseenOnHost(request, reply *sighting) *overlaydv1.Step {
+	d := reply.device
+	args := cause.Args{"device": d.Name, "enter": d.place.command("")}
+	if request.device == d && request.srcMAC != reply.dstMAC {
+		args["wrong"], args["mac"] = reply.dstMAC, request.srcMAC
+	}
+	return verdict.Unknown(cause.StepReplyUnseen, args)
 }
 
 // sentTo reports whether a copy of a packet went to a VTEP.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/api"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/internal/diagnosis/verdict"
@@ -145,8 +146,14 @@ var fates = map[string]struct {
 	"unreachable":   {web, refusedBy("192.0.2.254", unreachable4, 1), "drops path that host", "no route"},
 	"expired":       {web, refusedBy("192.0.2.254", expired4, 0), "drops path that host", "TTL"},
 
-	"nothing comes":      {inbound, func(w *site) { w.origin = nil }, "unknown send this host", "not seen"},
-	"the reply leaves":   {inbound, served(tunnels[0]), "unknown answer path to 192.0.2.2", "intact"},
+	"nothing comes":    {inbound, func(w *site) { w.origin = nil }, "unknown send this host", "not seen"},
+	"the reply leaves": {inbound, served(tunnels[0]), "unknown answer path to 192.0.2.2", "intact"},
+	"the reply is unseen": {inbound, func(w *site) {
+		w.origin, w.db.peer = nil, nil // as on a network of overlayd
+		w.pass(packet{Flow: inbound}, nil, w.uplink)
+		w.pass(packet{Flow: inbound, srcMAC: addr.MAC{2, 5: 1}}, nil, w.db)
+		w.pass(packet{Flow: inbound.reverse(), kind: answering, dstMAC: addr.MAC{2, 5: 9}}, w.db)
+	}, "unknown answer container db", "from the MAC address 02:00:00:00:00:01, and the reply goes to 02:00:00:00:00:09"},
 	"outside the tunnel": {inbound, served(Flow{}), "drops route this host", "outside the tunnel"},
 	"another VTEP":       {inbound, served(flowOf(header.ProtoUDP, "192.0.2.1:1", "192.0.2.9:8472")), "unknown fdb this host", "stale"},
 }
