@@ -24,6 +24,7 @@ const (
 	UnderlayDeviceDown     ID = "underlay.device_down"
 	UnderlayNoCarrier      ID = "underlay.no_carrier"
 	UnderlayDiverted       ID = "underlay.diverted"
+	UnderlayByRule         ID = "underlay.rule"
 	UnderlayWideMask       ID = "underlay.wide_mask"
 	UnderlayStaticNeighbor ID = "underlay.static_neighbor"
 	UnderlayGateway        ID = "underlay.gateway"
@@ -183,6 +184,11 @@ var _ = register([]Entry{
 		ID:      UnderlayDiverted,
 		Problem: "it routes to {peers} by {device}, although its own address {address} on {home} is in that subnet",
 		Fix:     "remove the route or the rule that leads there: see `ip route get` for that address, `ip rule` and `ip address`",
+	},
+	{
+		ID:      UnderlayByRule,
+		Problem: "a routing rule sends its VXLAN for {peers} to {hop} on {device}, unlike its other packets, and no answer comes",
+		Fix:     "see `ip rule` for a rule that matches UDP or port {port}; remove it, or repair the path that it selects",
 	},
 	{
 		ID: UnderlayWideMask,

@@ -73,6 +73,7 @@ type Remote struct {
 	NoRoute string     `json:",omitempty"` // the kernel's error
 	Hop     netip.Addr // the gateway, or the host itself
 
+	ByRule    bool     `json:",omitempty"` // a routing rule gives VXLAN another table than other packets to that host
 	HopSilent bool     `json:",omitempty"` // Hop has a static neighbour entry, and does not answer ping
 	Answers   bool     `json:",omitempty"` // the host has answered a probe
 	Refused   []uint16 `json:",omitempty"` // the VXLAN ports for which it sends ICMP port unreachable

@@ -37,8 +37,17 @@ func lookup(locals []netip.Addr, to netip.Addr, port uint16) *facts.Remote {
 		r.NoRoute = err.Error()
 		return r
 	}
-	if sent, err := route.Get(route.Query{Src: r.Route.Src, Dst: to}); err == nil {
-		r.Hop = cmp.Or(sent.Gateway.Unmap(), to)
+	q := route.Query{Src: r.Route.Src, Dst: to}
+	if to.Is4() { // IPv6 always reports the table
+		q.Flags = unix.RTM_F_LOOKUP_TABLE
+	}
+	others, _ := route.Get(q) // they may have no route, and then no table
+	if port != 0 {
+		q.Protocol, q.DstPort = unix.IPPROTO_UDP, port
+	}
+	if sent, err := route.Get(q); err == nil {
+		// The tables are compared, because the next hops also differ within a multipath route.
+		r.Hop, r.ByRule = cmp.Or(sent.Gateway.Unmap(), to), sent.Table != others.Table
 	}
 	return r
 }

@@ -272,6 +272,15 @@ func (l *local) route(e ends, addresses []netip.Addr) cause.Cause {
 	return cause.Cause{}
 }
 
+// routedByRule names a routing rule that gives VXLAN a route of its own. The answers to other packets then say nothing about its path.
+func (l *local) routedByRule(e ends, port uint16) cause.Cause {
+	r := l.Remotes[e.Remote]
+	if r == nil || !r.ByRule {
+		return cause.Cause{}
+	}
+	return cause.UnderlayByRule.With(args{"hop": r.Hop, "device": r.Route.Device, "port": port})
+}
+
 // connected returns the longest prefix that puts an address on the link of a device.
 func (l *local) connected(device *facts.Link, a netip.Addr) (best netip.Prefix) {
 	for _, r := range l.Host.Routes {

@@ -102,6 +102,9 @@ func (l *link) localCause(unreachable, alive bool) bool {
 	if unreachable && !found.Found() {
 		found = l.local.ipsec(l.ends(), l.daemon.Port)
 	}
+	if l.silent() && alive && !found.Found() {
+		found = l.local.routedByRule(l.ends(), l.daemon.Port)
+	}
 	if l.peer.Filtered && !found.Found() {
 		_, advice, _ := strings.Cut(l.peer.Problem, ": ") // as `overlayctl peers` prints it
 		found = cause.RPFilterPeer.With(args{"sysctl": l.local.reversePath(l.ends()), "advice": advice})

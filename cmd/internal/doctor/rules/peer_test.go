@@ -38,6 +38,15 @@ func TestPeerSymptoms(t *testing.T) {
 			d.Paths[0].Candidates[0].State = "lost"
 			s.Host.Firewall = recorded("vxlan_closed")
 		}, "loss vxlan_port", "rule 2 of chain INPUT"},
+		row{"own routing rule", func(s snap) {
+			d := withPeer(s).Daemon
+			d.Paths[0].Candidates[0].State = "lost"
+			s.Remotes[other].ByRule, s.Remotes[other].Route.Device = true, "vpn0"
+		}, "loss peer", "a routing rule sends its VXLAN|on vpn0|port 4789"},
+		row{"a routing rule that works", func(s snap) {
+			withPeer(s).Tested = time.Time{}
+			s.Remotes[other].ByRule = true
+		}, "", ""},
 		row{"stopped", func(s snap) {
 			d := withPeer(s).Daemon
 			d.Paths[0].Candidates[0].State = "lost"

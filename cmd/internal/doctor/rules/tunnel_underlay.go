@@ -125,6 +125,8 @@ func remoteFault(own *local, t tunnel, a netip.Addr, silent bool) cause.Cause {
 		return cause.TunnelRemoteUnresolved.With(t.owner())
 	case silent && !remote.Answers:
 		return cause.TunnelRemote.With(t.owner())
+	case silent && remote.ByRule:
+		return own.routedByRule(e, port)
 	case silent:
 		return cause.TunnelSilent.With(args{"vni": t.VXLAN.VNI, "port": port})
 	}

@@ -31,6 +31,7 @@ func TestTunnelUnderlay(t *testing.T) {
 		row{"down", func(s snap) { s.Tunnels[0].Answered, s.Remotes[other].Answers = false, false }, "loss tunnel_remote", "neither directly"},
 		row{"only ping is filtered", func(s snap) { s.Tunnels, s.Remotes[other].Answers = nil, false }, "", ""},
 		row{"filtered on the way", func(s snap) { s.Tunnels[0].Answered = false }, "loss tunnel_silent", "security group"},
+		row{"a routing rule", func(s snap) { s.Tunnels[0].Answered, s.Remotes[other].ByRule = false, true }, "loss peer", "routing rule|port 8472"},
 		row{"no route", func(s snap) { s.Tunnels, s.Remotes[other] = nil, &facts.Remote{NoRoute: "unreachable"} }, "loss peer", "no usable route to 192.0.2.2"},
 	)
 }
