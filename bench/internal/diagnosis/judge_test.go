@@ -110,10 +110,24 @@ func aimOf(t trial, asked string, s statement) aim {
 	if got == wrongPlace && atEndOfLink && isAboutLink(s) {
 		return rightPath
 	}
+	if got == wrongPlace && pointsToOtherEnd(t, s) {
+		return rightPath
+	}
 	if got == wrongPlace && t.at.machine == router && allowsForUpstream(s) {
 		return noPlace
 	}
 	return got
+}
+
+// pointsToOtherEnd reports whether a statement sends its reader to the far end of a link, and the change is there.
+func pointsToOtherEnd(t trial, s statement) bool {
+	uplinkLostCarrier := s.Cause == "container_link.carrier" && s.Place == "this host" && s.Arguments["device"] == "eth0"
+	if uplinkLostCarrier {
+		return t.at.machine == router
+	}
+	// The overlay is one link, also between hosts. The fix for a wrong MAC address is at the sender.
+	named := append([]string{s.Arguments["source"]}, s.Subjects...)
+	return strings.HasPrefix(s.Cause, "wrong_mac") && t.kind == "neighbour" && t.at.container != "" && namesAny(named, t.at)
 }
 
 // allowsForUpstream reports whether a statement says only that a name server fails a query. The cause may be beyond that server.
