@@ -75,7 +75,10 @@ func (x failure) addTo(f *overlaydv1.Finding) {
 	f.Attempts = append(f.Attempts, x.sentence())
 	// A rule that has seen the drop knows the place better than a trace that has not.
 	locatedHere := x.end() != nil && x.node() == ""
-	if locatedHere || merge.IsAboutAttempts(f) || cause.Of(f).ID == cause.NeighborFailed {
+	takesPlace := locatedHere || merge.IsAboutAttempts(f) || cause.Of(f).ID == cause.NeighborFailed
+	// A test packet that got its reply has passed every place, so it points to none.
+	passedAll := cause.Of(f).ID == cause.AttemptsUnconfirmed && x.Trace != nil && x.Trace.Answered
+	if takesPlace && !passedAll {
 		f.Place = cmp.Or(f.Place, x.place())
 	}
 	for _, subject := range x.subjects() {

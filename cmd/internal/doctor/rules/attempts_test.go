@@ -117,6 +117,16 @@ func TestFailingAttempts(t *testing.T) {
 	)
 }
 
+func TestAnsweredTestNamesNoPlace(t *testing.T) {
+	s := flannelHost()
+	a := attempted(s, s.Inner[0], "10.244.2.7:5432", facts.NoAnswer)
+	a.Outcomes[facts.NoAnswer] = 5
+	a.Trace.Answered, a.Trace.Arrived = true, true
+	if found := Diagnose(s).Findings; len(found) != 1 || cause.Of(found[0]).ID != cause.AttemptsUnconfirmed || found[0].Place != "" {
+		t.Errorf("the findings are %v, want an unconfirmed one without a place", found)
+	}
+}
+
 func TestMissingReplyDoesNotBlameTheClient(t *testing.T) {
 	for id, want := range map[cause.ID]string{cause.StepNoReply: "path to 10.244.2.7", cause.StepVanishes: "container web"} {
 		s := flannelHost()
