@@ -66,7 +66,8 @@ func judgeDoctor(t trial, works bool, a answer) judgement {
 	for _, finding := range a.Findings {
 		// Other risks and notices are there without the change too, and would name its host by chance.
 		explainsFailure := finding.Weight == "loss" || finding.Place != ""
-		if explainsFailure {
+		namesNothing := finding.Cause == "attempts.unconfirmed" && finding.Place == "" // its node is only the observer
+		if explainsFailure && !namesNothing {
 			j.aim = max(j.aim, aimOf(t, a.host, finding))
 		}
 	}
@@ -121,8 +122,9 @@ func aimOf(t trial, asked string, s statement) aim {
 
 // pointsToOtherEnd reports whether a statement sends its reader to the far end of a link, and the change is there.
 func pointsToOtherEnd(t trial, s statement) bool {
-	uplinkLostCarrier := s.Cause == "container_link.carrier" && s.Place == "this host" && s.Arguments["device"] == "eth0"
-	if uplinkLostCarrier {
+	lostCarrier := cmp.Or(s.Arguments["step"], s.Cause) == "container_link.carrier"
+	onUplink := s.Arguments["device"] == "eth0" || strings.HasPrefix(s.Arguments["reason"], "the device eth0 has")
+	if lostCarrier && onUplink && s.Place == "this host" {
 		return t.at.machine == router
 	}
 	// The overlay is one link, also between hosts. The fix for a wrong MAC address is at the sender.
