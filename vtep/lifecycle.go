@@ -134,6 +134,7 @@ func (l *lifecycle) newNetwork(c Network, others int) *network {
 	n.fwd = &forward.Network{
 		Name: c.Name, VNI: c.VNI, LocalMAC: stationMAC(c.VNI, l.sockets.here(), machineID()),
 		Learning: c.Learning, Isolate: c.Isolate, AllowNested: c.AllowNested, Sealed: c.Sealed, Subnets: c.Subnets,
+		Bridged:   c.Sandbox,
 		FDB:       fdb.NewTable(maxLearned),
 		Neighbors: fdb.NewNeighbors(),
 		Counters:  forward.NewCounters(l.workers.env.workers),

@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/dataplane/frame"
 	"github.com/overlayd/overlayd/dataplane/gro"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
@@ -109,6 +110,15 @@ func (in *socketReader) forward(packets int) {
 	in.w.findRequests(in.ingress.Deliveries, env.now())
 	env.fast.Arrived(buffers, in.epoch)
 	in.noteEpoch()
+	in.sendRefusals()
+}
+
+// sendRefusals sends the ICMP errors for the last batch. That resets the worker's arena, so it comes after all use of the batch.
+func (in *socketReader) sendRefusals() {
+	for _, r := range in.ingress.Refusals {
+		sender := in.w.senderOf(in.w.networks[r.Net])
+		sender.send(func() { sender.egress.Process([]frame.Frame{r.Frame}, in.w.env.now()) })
+	}
 }
 
 // receivedProbe passes a path probe to the prober.
@@ -161,6 +171,7 @@ func (in *socketReader) retry(last bool) {
 	for left := in.ingress.Waiting(); left > 0; left -= batchSize {
 		in.ingress.Retry(min(left, batchSize), in.w.env.now(), last)
 		in.deliver()
+		in.sendRefusals()
 	}
 }
 

@@ -24,6 +24,14 @@ type tapSender struct {
 	epoch     tables.Epoch  // at the start of the current send
 }
 
+// senderOf returns the worker's sender for n, which it creates at its first use.
+func (w *worker) senderOf(n *network) *tapSender {
+	if w.tapSenders[n] == nil {
+		w.tapSenders[n] = w.newTAPSender(n)
+	}
+	return w.tapSenders[n]
+}
+
 func (w *worker) newTAPSender(n *network) *tapSender {
 	if n.fwd.Sealed && w.sealer == nil {
 		w.sealer = forward.NewSealer(w.index)

@@ -297,10 +297,7 @@ func (w *worker) serve(n *network) error {
 		if (p.first+i)%w.env.workers != w.index {
 			continue
 		}
-		if w.tapSenders[n] == nil {
-			w.tapSenders[n] = w.newTAPSender(n)
-		}
-		if err := w.add(w.newTAPReader(w.tapSenders[n], q, class)); err != nil {
+		if err := w.add(w.newTAPReader(w.senderOf(n), q, class)); err != nil {
 			return err
 		}
 	}

@@ -15,6 +15,7 @@
 // its reply as TAPOut.
 //
 // Path MTU. A frame that exceeds the path MTU is resegmented, fragmented or answered with an ICMP error (repair.go).
+// So is a received frame that exceeds the MTU of the local bridge (oversize.go). Its error counts as TAPIn.
 // The MSS of every SYN is clamped to the path, in both directions.
 //
 // Relays and pieces. A datagram may pass one relay (relay.go), and may arrive in pieces (reassembly.go). The sending code adds both

@@ -85,6 +85,8 @@ func TestFramesAreConserved(t *testing.T) {
 			tap = Offload{}
 		}
 		b := newWorld(t, tap, peerA)
+		b.net.Bridged = rapid.Bool().Draw(rt, "bridged")
+		b.net.SetMTU(rapid.SampledFrom([]mtu.OverlayMTU{1450, 1450, 1280, 576, 68}).Draw(rt, "receiver's MTU"))
 		if rapid.Bool().Draw(rt, "limited") {
 			a.net.Limit = NewLimiter(1e9, rapid.IntRange(1, 60).Draw(rt, "burst"))
 		}
@@ -148,7 +150,12 @@ func TestFramesAreConserved(t *testing.T) {
 			b.ingress.Process(received, 2)
 			for _, d := range b.ingress.Deliveries {
 				for i := range d.Items {
-					b.ingress.Report(d.Net, &d.Items[i], outcome(rt, TAPDown, TAPFull))
+					item := &d.Items[i]
+					size, most := len(bytes.Join(item.Pieces, nil)), header.EthernetLen+header.VLANLen+int(b.net.MTU())
+					if b.net.Bridged && item.Offload.GSOType == header.GSONone && size > most {
+						rt.Errorf("a frame of %d bytes for a bridge that carries %d", size, most)
+					}
+					b.ingress.Report(d.Net, item, outcome(rt, TAPDown, TAPFull))
 				}
 			}
 			b.checkLaw(rt)
@@ -159,7 +166,8 @@ func TestFramesAreConserved(t *testing.T) {
 					sent += (len(r.Data) - 1) / r.Stride
 				}
 			}
-			if got := b.net.Counters.UnderlayIn.Frames.Load() - before; got != uint64(sent) {
+			splitsTCP := b.net.MTU() < a.net.MTU() // a segment above the receiver's MTU counts as several
+			if got := b.net.Counters.UnderlayIn.Frames.Load() - before; got < uint64(sent) || got > uint64(sent) && !splitsTCP {
 				rt.Errorf("%d datagrams arrived and %d frames were counted", sent, got)
 			}
 			if b.stray.Sum() != 0 {

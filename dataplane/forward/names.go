@@ -180,8 +180,8 @@ var reasons = [NumReasons]struct{ name, help string }{
 	},
 	ExceedsPathMTU: {
 		"exceeds_path_mtu",
-		"Frame too large for the path to its VTEP, and impossible to segment or fragment: the sender's MTU is too large. " +
-			"It gets an ICMP error, unless the frame was flooded.",
+		"Frame too large for the path to its VTEP or for the MTU of the receiving host, and impossible to segment or fragment: " +
+			"the sender's MTU is too large. It gets an ICMP error, unless the frame was flooded.",
 	},
 	SealNoKey: {
 		"seal_no_key",

@@ -20,6 +20,7 @@ type Network struct {
 	Isolate     bool           // enforce anti-spoofing and disable learning; see isolate.go
 	AllowNested bool           // let VXLAN inside VXLAN pass
 	Sealed      bool           // encrypt datagrams and reject unencrypted ones; see sealed.go
+	Bridged     bool           // the TAP leads to a bridge whose ports have the network's MTU; see oversize.go
 	TAP         Offload        // the TAP's offloads
 	LocalMAC    addr.MAC       // the TAP's MAC; rejected as a source from the underlay
 	GatewayMAC  addr.MAC       // isolated networks: the MAC of every host's local gateway, or zero

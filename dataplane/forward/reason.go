@@ -56,7 +56,7 @@ const (
 	DestinationUnknown // isolated network: the destination MAC is not registered, or not here
 	NoPeers            // flooded on a network without peers
 	BUMRateLimited     // over the network's flood rate
-	ExceedsPathMTU     // does not fit the path to the VTEP
+	ExceedsPathMTU     // does not fit the path to the VTEP, or the receiver's bridge
 	SealNoKey          // encrypted network: no key for the VTEP
 
 	// Rejected by the kernel.

@@ -100,7 +100,7 @@ func (t *Tables) privateCopy(n *Network) (*Tables, *Network) {
 	own := &Network{
 		Name: n.Name, VNI: n.VNI, Learning: n.Learning, Isolate: n.Isolate, AllowNested: n.AllowNested, Sealed: n.Sealed, TAP: n.TAP,
 		LocalMAC: n.LocalMAC, GatewayMAC: n.GatewayMAC, Subnets: n.Subnets, FDB: n.FDB, Neighbors: n.Neighbors,
-		Counters: new(Counters),
+		Bridged: n.Bridged, Counters: new(Counters),
 	}
 	own.members.Store(n.members.Load())
 	own.mtu.Store(n.mtu.Load())

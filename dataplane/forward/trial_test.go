@@ -76,7 +76,7 @@ func TestTrialAgrees(t *testing.T) {
 // TestTrialHasAll fails when a field of Network is added that privateCopy does not know.
 func TestTrialHasAll(t *testing.T) {
 	known := map[string]bool{"Limit": true, "Changed": true, "Counters": true, "errors": true} // which are its own
-	for _, f := range []string{"Name", "VNI", "Learning", "Isolate", "AllowNested", "Sealed", "TAP", "LocalMAC", "GatewayMAC", "Subnets", "FDB", "Neighbors", "members", "mtu", "mss", "permits"} {
+	for _, f := range []string{"Name", "VNI", "Learning", "Isolate", "AllowNested", "Sealed", "Bridged", "TAP", "LocalMAC", "GatewayMAC", "Subnets", "FDB", "Neighbors", "members", "mtu", "mss", "permits"} {
 		known[f] = true
 	}
 	for f := range reflect.TypeFor[Network]().Fields() {
