@@ -177,7 +177,8 @@ func selecting(rules []netlink.Rule, table int, f Flow, in string) *netlink.Rule
 		}
 		matchesDevice := r.IifName == "" || r.IifName == in
 		matchesProtocol := r.IPProto == 0 || r.IPProto == int(f.Protocol)
-		matches := covers(r.Src, r.Sport, f.Src) && covers(r.Dst, r.Dport, f.Dst) && r.Mark == 0 && matchesDevice && matchesProtocol
+		matchesFlow := matchesProtocol && covers(r.Src, r.Sport, f.Src) && covers(r.Dst, r.Dport, f.Dst)
+		matches := matchesFlow && matchesDevice && r.Mark == 0
 		if matches != r.Invert {
 			return &rules[i]
 		}
