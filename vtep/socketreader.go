@@ -110,12 +110,12 @@ func (in *socketReader) forward(packets int) {
 	in.w.findRequests(in.ingress.Deliveries, env.now())
 	env.fast.Arrived(buffers, in.epoch)
 	in.noteEpoch()
-	in.sendRefusals()
+	in.sendICMPErrors()
 }
 
-// sendRefusals sends the ICMP errors for the last batch. That resets the worker's arena, so it comes after all use of the batch.
-func (in *socketReader) sendRefusals() {
-	for _, r := range in.ingress.Refusals {
+// sendICMPErrors sends the ICMP errors for the last batch. That resets the worker's arena, so it comes after all use of the batch.
+func (in *socketReader) sendICMPErrors() {
+	for _, r := range in.ingress.ICMPErrors {
 		sender := in.w.senderOf(in.w.networks[r.Net])
 		sender.send(func() { sender.egress.Process([]frame.Frame{r.Frame}, in.w.env.now()) })
 	}
@@ -171,7 +171,7 @@ func (in *socketReader) retry(last bool) {
 	for left := in.ingress.Waiting(); left > 0; left -= batchSize {
 		in.ingress.Retry(min(left, batchSize), in.w.env.now(), last)
 		in.deliver()
-		in.sendRefusals()
+		in.sendICMPErrors()
 	}
 }
 

@@ -78,8 +78,8 @@ type Ingress struct {
 	// Relays are the datagrams of the last batch that this host forwards for other nodes. They refer to RelayPieces.
 	Relays      []Send
 	RelayPieces [][]byte
-	// Refusals are the ICMP errors for the last batch.
-	Refusals []Refusal
+	// ICMPErrors report the MTU to the senders of oversized frames in the last batch.
+	ICMPErrors []ICMPError
 	// Datagrams counts the datagrams of the last batch.
 	Datagrams int
 
@@ -153,8 +153,8 @@ func (in *Ingress) begin(now int64) {
 	in.Deliveries, in.Probes, in.used, in.cut = in.Deliveries[:0], in.Probes[:0], in.used[:0], in.cut[:0]
 	in.Moved, in.UnknownKeys, in.ReplayedKeys = in.Moved[:0], in.UnknownKeys[:0], in.ReplayedKeys[:0]
 	in.Relays, in.RelayPieces = in.Relays[:0], in.RelayPieces[:0]
-	clear(in.Refusals)
-	in.Refusals = in.Refusals[:0]
+	clear(in.ICMPErrors)
+	in.ICMPErrors = in.ICMPErrors[:0]
 	in.sealed.last = nil
 	in.arena.Reset()
 	if in.removed != in.view.removals {

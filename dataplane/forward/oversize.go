@@ -12,8 +12,8 @@ import (
 // such a frame without a word. Ingress therefore applies the remedies of repair.go to it: superSize splits TCP, and this file
 // fragments IPv4 or reports the MTU.
 
-// Refusal is an ICMP error for a remote station, in the name of a local one. The caller passes it to an Egress of the network.
-type Refusal struct {
+// ICMPError is an ICMP error for a remote station, in the name of a local one. The caller passes it to an Egress of the network.
+type ICMPError struct {
 	Net   *Network
 	Frame frame.Frame
 }
@@ -32,7 +32,7 @@ func (in *Ingress) tooLargeForBridge(n *Network, f []byte, size int) bool {
 	return splitsUDP && !fits(&in.p, size, most)
 }
 
-// shrink delivers the frame in datagram b in fragments, or drops it and reports the MTU. It has so many wire frames.
+// shrink delivers the frame in datagram b in fragments, or drops it and reports the MTU. frames counts its wire frames.
 func (in *Ingress) shrink(o *sink, b []byte, size, frames int, sum gso.Checksum) {
 	f, p := b[header.VXLANLen:], &in.p
 	if p.L3 != frame.IPv4 && p.L3 != frame.IPv6 {
@@ -46,7 +46,7 @@ func (in *Ingress) shrink(o *sink, b []byte, size, frames int, sum gso.Checksum)
 	}
 	if p.L3 == frame.IPv6 || header.IPv4(f[p.L3Off:]).DontFragment() {
 		in.drop(o.net, ExceedsPathMTU, frames, b)
-		in.refuse(o.net, f, packets[0], packets[1])
+		in.reportMTU(o.net, f, packets[0], packets[1])
 		return
 	}
 	part := gso.FragmentSize(header.IPv4(f[p.L3Off:]), int(o.net.MTU()))
@@ -89,8 +89,8 @@ func (in *Ingress) wirePackets(f []byte, size int, sum gso.Checksum) [][]byte {
 	return in.cut[first:]
 }
 
-// refuse adds the ICMP error for the current frame f, whose first packet is head and body.
-func (in *Ingress) refuse(n *Network, f, head, body []byte) {
+// reportMTU adds the ICMP error for the current frame f, whose first packet is head and body.
+func (in *Ingress) reportMTU(n *Network, f, head, body []byte) {
 	// The frame may have been flooded. An error from another host's station would move that station here.
 	at, known := n.FDB.Lookup(header.Ethernet(f).Dst())
 	if !known || at != fdb.Local || !icmperr.Answerable(f, &in.p) {
@@ -102,6 +102,6 @@ func (in *Ingress) refuse(n *Network, f, head, body []byte) {
 	}
 	buf := make([]byte, frame.Headroom+icmperr.MaxLen) // not from the arena, which the Egress resets
 	answer := icmperr.Write(buf[frame.Headroom:], head, body, &in.p, n.MTU())
-	in.Refusals = append(in.Refusals, Refusal{n, frame.Frame{Buf: buf[:frame.Headroom+len(answer)]}})
+	in.ICMPErrors = append(in.ICMPErrors, ICMPError{n, frame.Frame{Buf: buf[:frame.Headroom+len(answer)]}})
 	n.Counters.ICMPSent.Add(1)
 }

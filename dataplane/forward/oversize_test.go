@@ -57,7 +57,7 @@ func TestRemoteSenderIsTold(t *testing.T) {
 			}
 			w.wantDropped(t, ExceedsPathMTU, 1)
 			var errors [][]byte
-			for _, r := range w.ingress.Refusals {
+			for _, r := range w.ingress.ICMPErrors {
 				for _, datagram := range w.send(t, r.Frame) {
 					_, f, _ := ft.Datagram(datagram)
 					errors = append(errors, f)
@@ -71,9 +71,9 @@ func TestRemoteSenderIsTold(t *testing.T) {
 
 func TestSuperframeForNarrowBridge(t *testing.T) {
 	for name, c := range map[string]struct {
-		tap              Offload
-		fragmentable     bool
-		writes, refusals int
+		tap            Offload
+		fragmentable   bool
+		writes, errors int
 	}{
 		"the TAP takes it": {full, false, 1, 0},
 		"split, with DF":   {Offload{}, false, 0, 1},
@@ -82,8 +82,8 @@ func TestSuperframeForNarrowBridge(t *testing.T) {
 		w := narrowWorld(t, c.tap)
 		_, f := ft.UDP4(ft.Opts{Payload: 3000, Fragmentable: c.fragmentable}).Offload(1400)
 		items := w.receive(Received{From: peerA, Data: encap(testVNI, f), Segment: 1400})
-		if len(items) != c.writes || len(w.ingress.Refusals) != c.refusals {
-			t.Errorf("%s: %d writes and %d errors, want %d and %d", name, len(items), len(w.ingress.Refusals), c.writes, c.refusals)
+		if len(items) != c.writes || len(w.ingress.ICMPErrors) != c.errors {
+			t.Errorf("%s: %d writes and %d errors, want %d and %d", name, len(items), len(w.ingress.ICMPErrors), c.writes, c.errors)
 		}
 		w.checkLaw(t)
 	}
@@ -102,8 +102,8 @@ func TestOversizeWithoutError(t *testing.T) {
 	} {
 		w := narrowWorld(t, full)
 		w.net.Bridged = c.bridged
-		if items := w.receive(train(peerA, encap(testVNI, ft.UDP4(c.o).Bytes()))); len(items) != c.writes || len(w.ingress.Refusals) > 0 {
-			t.Errorf("%s: %d writes and %d errors, want %d and none", name, len(items), len(w.ingress.Refusals), c.writes)
+		if items := w.receive(train(peerA, encap(testVNI, ft.UDP4(c.o).Bytes()))); len(items) != c.writes || len(w.ingress.ICMPErrors) > 0 {
+			t.Errorf("%s: %d writes and %d errors, want %d and none", name, len(items), len(w.ingress.ICMPErrors), c.writes)
 		}
 		w.checkLaw(t)
 	}
@@ -114,7 +114,7 @@ func TestErrorsForRemoteSendersAreLimited(t *testing.T) {
 	w, errors := narrowWorld(t, full), 0
 	for range sent {
 		w.receive(train(peerA, encap(testVNI, ft.UDP4(ft.Opts{Payload: 1400}).Bytes())))
-		errors += len(w.ingress.Refusals)
+		errors += len(w.ingress.ICMPErrors)
 	}
 	if limited := w.net.Counters.ICMPLimited.Load(); errors != burst || limited != uint64(sent-burst) {
 		t.Errorf("%d errors are sent and %d suppressed, want %d and %d", errors, limited, burst, sent-burst)
