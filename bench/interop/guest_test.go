@@ -30,7 +30,7 @@ func TestDebianKernel(t *testing.T) {
 	if goruntime.GOARCH != "amd64" {
 		linktest.Skip(t, "needs amd64")
 	}
-	linktest.Need(t, "qemu-system-x86_64", "wg", "/usr/lib/cni/ptp")
+	linktest.Need(t, "wg", "/usr/lib/cni/ptp")
 	g := newGuest(t, "amd64")
 	g.run(g.list("stock", ".", "./..."))
 }
@@ -38,7 +38,6 @@ func TestDebianKernel(t *testing.T) {
 // TestArm64 runs the packet path of the arm64 build on Debian's arm64 kernel. It includes the checks of the BPF programs, which
 // another JIT compiles there, and the checksum, which has no assembly there. The variables of TestDebianKernel apply.
 func TestArm64(t *testing.T) {
-	linktest.Need(t, "qemu-system-aarch64")
 	const (
 		tests    = "^TestKernelForwarding$|^TestUplinks$|^TestDoctorAloneConntrack$|^TestTracer|Checks$|^TestSum"
 		packages = "./dataplane/checksum ./vtep/internal/datapath/tables ./internal/diagnosis/kerneldrops ./bench/interop"

@@ -15,25 +15,40 @@ cd "$3"
 
 debian() { "$repository/.ci/debian-apt" "$suite" "$arch" "$@"; }
 
+# unpack FOLDER SUITE ARCH PACKAGE...: puts the files of Debian's packages, and of all that they depend on, into a new folder.
+unpack() (
+	mkdir "$1"
+	cd "$1"
+	"$repository/.ci/debian-apt" "$2" "$3" apt-get install --download-only --no-install-recommends "${@:4}" >/dev/null
+	for folder in bin sbin lib; do
+		mkdir -p usr/$folder
+		ln -s usr/$folder $folder
+	done
+	for package in apt/archives/*.deb; do
+		dpkg-deb --fsys-tarfile "$package" | tar -x --keep-directory-symlink
+	done
+)
+
 case $arch in
 amd64)
+	emulator=qemu-system-x86_64 emulator_package=qemu-system-x86
 	# qemu emulates AVX and five-level paging slowly, and this CPU has neither.
-	machine=(qemu-system-x86_64 -cpu Westmere -smp 2) console=ttyS0
+	machine=(-cpu Westmere -smp 2) console=ttyS0
 	programs=/ busybox=$(command -v busybox) path=$PATH
 	;;
 arm64)
-	machine=(qemu-system-aarch64 -machine virt -cpu neoverse-n1 -smp 2) console=ttyAMA0
+	emulator=qemu-system-aarch64 emulator_package=qemu-system-arm
+	machine=(-machine virt -cpu neoverse-n1 -smp 2) console=ttyAMA0
 	programs=$PWD/programs busybox=$PWD/programs/bin/busybox path=/usr/sbin:/usr/bin
-	debian apt-get install --download-only --no-install-recommends busybox-static dash iproute2 wireguard-tools containernetworking-plugins >/dev/null
-	for folder in bin sbin lib; do
-		mkdir -p programs/usr/$folder
-		ln -s usr/$folder programs/$folder
-	done
-	for package in apt/archives/*.deb; do
-		dpkg-deb --fsys-tarfile "$package" | tar -x --keep-directory-symlink -C programs
-	done
+	unpack programs "$suite" "$arch" busybox-static dash iproute2 wireguard-tools containernetworking-plugins
 	;;
 esac
+
+# Debian 12's qemu can keep running code that the guest's other CPU has patched. The kernel then dies with "Oops: int3" when a
+# tracepoint is switched. So qemu comes from Debian 13, with that release's loader and libraries.
+unpack qemu trixie "$(dpkg --print-architecture)" $emulator_package
+libraries=$PWD/qemu/usr/lib/$(uname -m)-linux-gnu
+qemu=("$libraries"/ld-linux-*.so.? --library-path "$libraries" qemu/usr/bin/$emulator -L qemu/usr/share/qemu -L qemu/usr/share/seabios)
 
 if [ -z "$deb" ]; then
 	package=$(debian apt-cache depends "linux-image-cloud-$arch" | sed -n 's/^ *Depends: \(linux-image-[0-9]\)/\1/p' | sort -V | tail -n 1)
@@ -73,11 +88,17 @@ mkdir memory
 mount -t tmpfs -o size=$memory,huge=always none memory 2>/dev/null || mount -t tmpfs -o size=$memory none memory
 export GLIBC_TUNABLES=glibc.malloc.hugetlb=1
 
-# A warning of the kernel ends the run, with its stack trace. The options after that one only make emulation faster.
-ip netns exec "$netns" "${machine[@]}" -nodefaults -nic none -display none -serial stdio -no-reboot -accel tcg,tb-size=2048 \
+# virtiofsd writes to the guest's memory without qemu's knowledge, so qemu would keep running the code that a page held before.
+# The kernel therefore clears each new page, which qemu does notice.
+options="console=$console quiet loglevel=4 init_on_alloc=1"
+# A warning of the kernel ends the run, with its stack trace.
+options+=' panic=-1 panic_on_warn=1'
+# These only make emulation faster.
+options+=' mitigations=off norandmaps audit=0 tsc=reliable'
+
+ip netns exec "$netns" "${qemu[@]}" "${machine[@]}" -nodefaults -nic none -display none -serial stdio -no-reboot -accel tcg,tb-size=2048 \
 	-m $memory -object memory-backend-file,id=memory,mem-path=memory,align=2M,size=$memory,share=on -machine memory-backend=memory \
 	-chardev socket,id=share,path=share.sock -device vhost-user-fs-pci,chardev=share,tag=share \
 	-netdev tap,id=card0,ifname=card0,script=no,downscript=no -device virtio-net-pci,netdev=card0,mac=02:00:00:00:00:10,romfile= \
 	-netdev tap,id=card1,ifname=card1,script=no,downscript=no -device virtio-net-pci,netdev=card1,mac=02:00:00:00:00:11,romfile= \
-	-kernel "kernel/boot/vmlinuz-$version" -initrd initrd \
-	-append "console=$console quiet loglevel=4 panic=-1 panic_on_warn=1 mitigations=off norandmaps init_on_alloc=0 audit=0 tsc=reliable" </dev/null
+	-kernel "kernel/boot/vmlinuz-$version" -initrd initrd -append "$options" </dev/null
