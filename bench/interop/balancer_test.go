@@ -84,19 +84,30 @@ func dialFrom(from place, protocol, to string) (c net.Conn, err error) {
 	return c, err
 }
 
-// whoIsAt returns the name of the replica on a connection, "refused" or "silent".
+// whoIsAt returns the name of the replica on a connection, "refused" or "silent". err is that of the dial.
 func whoIsAt(c net.Conn, err error) string {
-	b, n := make([]byte, 64), 0
-	if err == nil {
-		_ = c.SetDeadline(time.Now().Add(time.Second))
-		_, err = c.Write([]byte("?"))
+	if err != nil {
+		return failureOf(err)
 	}
-	if err == nil {
-		n, err = c.Read(b)
+	return whoAnswers(c, []byte("?"))
+}
+
+// whoAnswers is whoIsAt with a request of the caller's choice.
+func whoAnswers(c net.Conn, request []byte) string {
+	_ = c.SetDeadline(time.Now().Add(time.Second))
+	if _, err := c.Write(request); err != nil {
+		return failureOf(err)
 	}
-	if err == nil {
-		return string(b[:n])
-	} else if errors.Is(err, unix.ECONNREFUSED) || errors.Is(err, unix.ECONNRESET) || errors.Is(err, unix.EPERM) {
+	reply := make([]byte, 64)
+	n, err := c.Read(reply)
+	if err != nil {
+		return failureOf(err)
+	}
+	return string(reply[:n])
+}
+
+func failureOf(err error) string {
+	if errors.Is(err, unix.ECONNREFUSED) || errors.Is(err, unix.ECONNRESET) || errors.Is(err, unix.EPERM) {
 		return "refused"
 	}
 	return "silent"
