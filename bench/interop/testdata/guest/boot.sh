@@ -46,9 +46,9 @@ esac
 
 # Debian 12's qemu can keep running code that the guest's other CPU has patched. The kernel then dies with "Oops: int3" when a
 # tracepoint is switched. So qemu comes from Debian 13, with that release's loader and libraries.
-unpack qemu trixie "$(dpkg --print-architecture)" $emulator_package
+unpack qemu trixie "$(dpkg --print-architecture)" "$emulator_package"
 libraries=$PWD/qemu/usr/lib/$(uname -m)-linux-gnu
-qemu=("$libraries"/ld-linux-*.so.? --library-path "$libraries" qemu/usr/bin/$emulator -L qemu/usr/share/qemu -L qemu/usr/share/seabios)
+qemu=("$libraries"/ld-linux-*.so.? --library-path "$libraries" "qemu/usr/bin/$emulator" -L qemu/usr/share/qemu -L qemu/usr/share/seabios)
 
 if [ -z "$deb" ]; then
 	package=$(debian apt-cache depends "linux-image-cloud-$arch" | sed -n 's/^ *Depends: \(linux-image-[0-9]\)/\1/p' | sort -V | tail -n 1)
