@@ -93,6 +93,9 @@ func run(ctx context.Context, argv []string, out io.Writer) int {
 func runTests(ctx context.Context, o options, out io.Writer) (passed bool, err error) {
 	r := newReport(out, time.Now(), o.slow)
 	b := builder{tags: slices.Max(o.tiers).tags(), out: r}
+	if o.list { // a program reads the list, and the go command reports its downloads
+		b.out = os.Stderr
+	}
 	pkgs, err := b.packages(ctx, o.patterns)
 	if err != nil {
 		return false, err

@@ -50,6 +50,7 @@ func TestRun(t *testing.T) {
 		"exits":  `func TestMain(*testing.M) {}; func TestA(*testing.T) {}`,
 		"broken": `func f() int { return "" }; func TestA(*testing.T) {}`,
 	})
+	write(t, "empty/README", "go list warns that this folder has no package")
 	write(t, "good/y_test.go", "//go:build e2e\n\npackage x\n\nimport \"testing\"\n\nfunc TestLater(t *testing.T) { t.Error(\"of e2e\") }\n")
 	for _, tt := range []struct {
 		name string
@@ -70,6 +71,7 @@ func TestRun(t *testing.T) {
 		{"skips and their reasons", "./skips", 0, []string{"skipped: needs nft: skips TestA\n", "skipped: needs dig: skips TestB/part\n", "1 passed, 0 failed, 2 skipped"}, ""},
 		{"a skip is a failure, strict", "-strict ./skips", 1, []string{"nothing may be skipped"}, ""},
 		{"a list", "-list -tiers e2e -docker newest ./good", 0, []string{`{"Package":"good","Name":"TestLater","Path":"` + newestFolder + `"}`}, "building"},
+		{"a list has no messages of the go command", "-list ./good ./empty/...", 0, []string{`"Name":"TestA"`}, "go: "},
 		{"an unknown engine", "-docker 28 ./good", 2, []string{`"28" is no Docker engine`}, ""},
 		{"no test", "-run None ./good", 1, []string{"no test is selected"}, ""},
 		{"no package", "-strict", 2, []string{"at least one package"}, ""},
