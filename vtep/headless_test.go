@@ -71,6 +71,8 @@ func TestHeadlessHostsTakeTrains(t *testing.T) {
 }
 
 // A sender with UDP_SEGMENT, as QUIC has it, goes on without either daemon.
+//
+//test:stock
 func TestHeadlessHostsForwardUDPSuperframes(t *testing.T) {
 	c := newCluster(t)
 	c.straight(t)

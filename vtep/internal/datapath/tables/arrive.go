@@ -22,7 +22,11 @@ package tables
 //		goto slow;
 //	if (!alive && is_udp_gso_batch(skb))
 //		return redirect(transit_veth);               // that segments it; each piece returns by overlayd_uplink
-//	if (!well_formed() || !fits(net->mtu) || !mss_ok() || gate_closed() || !decapsulate(skb))
+//	if (!well_formed() || !fits(net->mtu) || !mss_ok())
+//		goto slow;
+//	if (!alive && keeps_tunnel_gso_type(skb) && is_udp(inner))
+//		return redirect(transit_veth);
+//	if (gate_closed() || !decapsulate(skb))
 //		goto slow;
 //	if (net->on_host)
 //		return redirect(tap, INGRESS);
@@ -123,6 +127,7 @@ func (t *Tables) arriveOver(f family, from entrance) *program {
 	p.load(asm.R4, heldReg, sourceMaxIP)
 	p.checkMSS(p.slow(slowpath.MSS))
 	if !split {
+		p.splitInnerUDP(f)
 		p.checkGate(p.slow(slowpath.Ordering))
 	}
 	p.decapsulate(f, p.slow(slowpath.KernelRefused))
@@ -422,15 +427,39 @@ func (p *program) splitBatch(f family, inner int16) {
 		// The pieces are datagrams only if the first one has room for its frame: see forward.VXLANBadTrain.
 		p.Add(asm.Sub.Imm(asm.R1, header.VXLANLen+header.EthernetLen), asm.JSLT.Reg(asm.R1, asm.R2, end))
 		p.Add(asm.Add.Imm(asm.R2, int32(inner)), asm.JGE.Reg(asm.R2, asm.R3, end))
-		if p.RawIP {
-			p.pushEthernet(end)
-			p.Zero(outerAt, header.EthernetLen-2)
-			p.Set(outerAt+12, int32(bpf.Swap16(f.etherType)), asm.Half)
-			p.Write(outerAt, header.EthernetLen, "lost")
-		}
-		p.load(asm.R1, netReg, networkDevice)
-		p.redirect(asm.FnRedirect, 0)
+		p.toTransit(f, end)
 	})
+}
+
+// splitInnerUDP is splitBatch for a GSO packet with UDP inside that would keep its tunnel GSO type. The receiver's kernel segments
+// UDP for a socket. It would look for the tunnel's headers, and drop the packet without counting it.
+//
+// checkWellFormed must have passed. Segments that GRO has merged and reported as a batch fail there, so a station's payload cannot
+// become VXLAN datagrams here.
+func (p *program) splitInnerUDP(f family) {
+	if p.t.decapUDP != 0 {
+		return
+	}
+	p.Block(func(end string) {
+		p.ifAlive(end)
+		p.ifFlag(onHost, end)
+		p.jumpIf(protoAt, asm.JNE, int32(header.ProtoUDP), end)
+		p.Field(asm.R1, bpf.SkbGSOSize)
+		p.Add(asm.JEq.Imm(asm.R1, 0, end))
+		p.toTransit(f, end)
+	})
+}
+
+// toTransit ends the program by sending the packet over the transit veth, or jumps to fail with the packet unchanged.
+func (p *program) toTransit(f family, fail string) {
+	if p.RawIP {
+		p.pushEthernet(fail)
+		p.Zero(outerAt, header.EthernetLen-2)
+		p.Set(outerAt+12, int32(bpf.Swap16(f.etherType)), asm.Half)
+		p.Write(outerAt, header.EthernetLen, "lost")
+	}
+	p.load(asm.R1, netReg, networkDevice)
+	p.redirect(asm.FnRedirect, 0)
 }
 
 // pushEthernet adds room for an Ethernet header, or jumps to fail with the packet unchanged. The packet must not be passed on

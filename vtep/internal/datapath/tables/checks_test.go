@@ -162,7 +162,6 @@ func TestSizeChecks(t *testing.T) {
 		{"IPv6 GSO with longer segments", tcp6(large), refused, gso(1371)},
 		{"GSO without a short last segment", tcp4(large), fast, gso(1000)},
 		{"GSO without payload", tcp6(opts{}), refused, gso(8)},
-		{"UDP GSO", udp4(large), workersFirst, gso(1000)},
 		{"ICMP GSO", frametest.Ping4(large).Bytes(), refused, gso(1000)},
 
 		{"largest MSS", tcp4(synMSS(1390)), fast, nil},
@@ -181,6 +180,17 @@ func TestSizeChecks(t *testing.T) {
 		{"SYN when the MTU leaves no payload", tcp4(syn()), refused, networkMTUIs(40)},
 		{"UDP with that MTU", udp4(opts{}), fast, networkMTUIs(40)},
 	}, everyWay...)
+}
+
+// TestUDPGSOPackets has the packets of a sender with UDP_SEGMENT. TestArriveChecks has them on a kernel without decapUDP.
+func TestUDPGSOPackets(t *testing.T) {
+	linktest.Enter(t)
+	s := newScene(t, Config{})
+	ways := []way{fromTAP, fromPort}
+	if s.tables.decapUDP != 0 {
+		ways = everyWay
+	}
+	s.check([]check{{"UDP GSO", udp4(opts{Payload: 3000}), workersFirst, gso(1000)}}, ways...)
 }
 
 // sourceRows has the rules for source addresses. frame returns a frame from the sender with such an address.
@@ -449,7 +459,9 @@ func TestArriveChecks(t *testing.T) {
 		}
 	}
 	batch := func(first []byte) []byte { return slices.Concat(first, make([]byte, header.VXLANLen), first) }
-	batchOf := func(size int) given { return func(s *scene) { s.packet.GSOSize = header.VXLANLen + size } }
+	segmentsOf := func(size int) given { return func(s *scene) { s.packet.GSOSize = size } }
+	batchOf := func(size int) given { return segmentsOf(header.VXLANLen + size) }
+	datagrams := udp4(opts{Payload: 2000})
 	newScene(t, Config{keepsTunnelMarks: true}).check(slices.Concat([]check{
 		{"sender behind another peer", frame, refused, stationAt(1, sender, frametest.IP4(1))},
 		{"sender on this host", frame, refused, stationAt(fdb.Local, sender, frametest.IP4(1))},
@@ -483,6 +495,11 @@ func TestArriveChecks(t *testing.T) {
 		{"single packet for another address", tcp4(opts{Dst: frametest.IP4(9)}), fast, nil},
 		{"GSO packet for the gateway interface", large, workersFirst, both(gso(1000), toGateway)},
 		{"single packet for the gateway interface", frame, fast, toGateway},
+
+		{"GSO packet with UDP inside", datagrams, fates{queued, split}, segmentsOf(1000)},
+		{"GSO packet with UDP inside that is too long", datagrams, refused, segmentsOf(1403)},
+		{"merged UDP segments that the first header does not cover", slices.Concat(datagrams, make([]byte, 1000)), refused, segmentsOf(1000)},
+		{"single packet with UDP inside", udp4(opts{}), fast, nil},
 
 		{"UDP GSO batch", batch(frame), fates{queued, split}, batchOf(len(frame))},
 		{"UDP GSO batch that cuts its first frame", batch(frame), refused, batchOf(len(frame) - 1)},
