@@ -7,10 +7,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/bench/load"
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
 // bare is hosts on an underlay, and nothing on it.
@@ -125,6 +127,38 @@ func TestFloating(t *testing.T) {
 	if err := l.Cut("h1", "h3"); err == nil {
 		t.Error("a host was cut off from one that there is not")
 	}
+}
+
+// TestKernelVXLANByFloatingAddresses sends TCP, whose checksums are offloaded, through the router's NAT.
+//
+//test:stock
+func TestKernelVXLANByFloatingAddresses(t *testing.T) {
+	root(t)
+	const network = "networks: [{name: blue, vni: 42, subnets: [10.42.0.0/24], members: {h1: kernel, h2: kernel}}]"
+	sc := bare(t, floatingHosts+network)
+	sc.Hosts[1].Floating.Addr = netip.MustParseAddr("203.0.113.77") // with .2, SNAT and DNAT together leave the checksum unchanged
+	l := up(t, sc, Options{})
+	a, b := l.Host("h1"), l.Host("h2")
+	linktest.Must(t, l.Cut("h1", "h2"))
+	floodTo(t, a, b)
+	floodTo(t, b, a)
+	_, err := load.TCP(t.Context(), load.TCPConfig{From: a, To: b, Address: netip.MustParseAddr("10.42.0.2"), Bytes: 100_000, Verify: true})
+	linktest.Must(t, err)
+}
+
+// floodTo replaces the underlay address of the peer with its floating address in the flood list of a host.
+func floodTo(t *testing.T, h, peer *Host) {
+	t.Helper()
+	device, err := h.nl.LinkByName("blue0")
+	linktest.Must(t, err)
+	entry := func(to netip.Addr) *netlink.Neigh {
+		return &netlink.Neigh{
+			LinkIndex: device.Attrs().Index, Family: unix.AF_BRIDGE, Flags: netlink.NTF_SELF, State: netlink.NUD_PERMANENT,
+			HardwareAddr: make([]byte, 6), IP: to.AsSlice(),
+		}
+	}
+	linktest.Must(t, h.nl.NeighDel(entry(peer.spec.Address(IPv4))), h.nl.NeighAppend(entry(peer.spec.Floating.Addr)))
+	linktest.Must(t, h.nl.LinkSetDown(device), h.nl.LinkSetUp(device)) // it forgets what it has learned
 }
 
 const floatingHosts = `

@@ -95,6 +95,11 @@ func (l *Lab) connect(h *Host) error {
 // setLinkOffloads configures both ends of the veth between a host and the router.
 func (l *Lab) setLinkOffloads(h *Host) error {
 	spec, router := h.spec, l.inFrontOf(h.spec.Behind)
+	if l.scenario.completesChecksums(spec) {
+		if err := setOffloads(&h.Namespace, hostLink, map[string]bool{"checksum": false}); err != nil {
+			return err
+		}
+	}
 	if err := setOffloads(&h.Namespace, hostLink, spec.Offloads); err != nil {
 		return err
 	}

@@ -3,8 +3,10 @@ package testbed
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"os"
+	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
@@ -61,6 +63,16 @@ func (l *Lab) addNAT(conn *nftables.Conn) {
 			&expr.Immediate{Register: 1, Data: h.Floating.AsSlice()},
 			&expr.NAT{Type: expr.NATTypeSourceNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: 1})})
 	}
+}
+
+// completesChecksums reports whether a host must send complete checksums, as a wire carries them.
+//
+// A veth passes the packets of a kernel VXLAN device with a partial inner checksum. NAT takes their outer checksum for the partial
+// one, and makes it wrong. The receiver notices if a later device completes the inner one, as a bridge does on Linux 6.18.
+// overlayd's packets are not affected. The other offloads need checksum offload, so a host that asks for one keeps it.
+func (sc *Scenario) completesChecksums(h *HostSpec) bool {
+	asksForOffloads := h.Card || slices.Contains(slices.Collect(maps.Values(h.Offloads)), true)
+	return sc.hasFloating() && !sc.runsOverlayd(h.Name) && !asksForOffloads
 }
 
 // disableBridgeNetfilter disables bridge netfilter. With it, DNATed packets would be bridged instead of routed, and Cut would
