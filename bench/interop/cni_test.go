@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/containernetworking/cni/libcni"
+	"github.com/containernetworking/cni/pkg/invoke"
 	"github.com/containernetworking/cni/pkg/types"
 	current "github.com/containernetworking/cni/pkg/types/100"
 	_ "github.com/containernetworking/cni/pkg/types/create" // the versions of results
@@ -26,6 +27,11 @@ import (
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
+
+// newCNIConfig returns a libcni that goroutines can share. By default it creates its executor at the first call, without a lock.
+func newCNIConfig(plugins []string, cache string) *libcni.CNIConfig {
+	return libcni.NewCNIConfigWithCacheDir(plugins, cache, &invoke.DefaultExec{RawExec: &invoke.RawExec{Stderr: os.Stderr}})
+}
 
 // runtime is one host's CNI setup: libcni and the files from `cni install`.
 type runtime struct {
@@ -57,7 +63,7 @@ func runtimes(t *testing.T, all []*member) []*runtime {
 		if err != nil {
 			t.Fatal(err)
 		}
-		out = append(out, &runtime{libcni.NewCNIConfigWithCacheDir([]string{bin}, cache, nil), m, list, bin, conf})
+		out = append(out, &runtime{newCNIConfig([]string{bin}, cache), m, list, bin, conf})
 	}
 	return out
 }
@@ -136,7 +142,7 @@ func TestCNIRefusals(t *testing.T) {
 	doctortest.Exempt(t, "the daemon stays down")
 	hosts, _ := members(t, lab.IPv4, 1, nil)
 	linktest.Lock(t)
-	r := &runtime{CNIConfig: libcni.NewCNIConfigWithCacheDir([]string{pluginFolder(t)}, t.TempDir(), nil), host: hosts[0]}
+	r := &runtime{CNIConfig: newCNIConfig([]string{pluginFolder(t)}, t.TempDir()), host: hosts[0]}
 	refused := func(text, config string, edit func(*libcni.RuntimeConf)) {
 		t.Helper()
 		list, err := libcni.NetworkConfFromBytes(fmt.Appendf(nil, `{"cniVersion":"1.0.0","name":"x","plugins":[{"type":"overlayd","capabilities":{"ips":true,"mac":true,"portMappings":true},"socket":%q%s}]}`, r.host.socket, config))

@@ -75,7 +75,7 @@ func routeNetwork(t *testing.T, m *member, network string, flags ...string) *rou
 		t.Fatal(err)
 	}
 	plugins := []string{"/usr/lib/cni", "/opt/cni/bin"}
-	return &routedHost{&runtime{libcni.NewCNIConfigWithCacheDir(plugins, t.TempDir(), nil), m, list, "", dir}, block, path}
+	return &routedHost{&runtime{newCNIConfig(plugins, t.TempDir()), m, list, "", dir}, block, path}
 }
 
 // pod starts a container that answers on port 80. ports are CNI port mappings.
