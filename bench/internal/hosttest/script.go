@@ -30,6 +30,13 @@ func Sh(t testing.TB, format string, args ...any) string {
 	return out
 }
 
+// Segment returns the command that makes a veth send packets as a wire carries them. Otherwise it passes GSO packets of any size.
+// gso_max_segs alone misses those of the fast path, which have no segment count on Linux 6.18.
+func Segment(device string) string {
+	const offloads = "tx-udp-segmentation off tx-udp_tnl-segmentation off tx-udp_tnl-csum-segmentation off"
+	return fmt.Sprintf("ip link set %[1]s gso_max_segs 1; ethtool -K %[1]s %[2]s", device, offloads)
+}
+
 // Emulated reports whether the test runs in the guest of `make stock`, which is slow and has IPVS.
 func Emulated() bool { return os.Getenv("OVERLAYD_TEST_GUEST") != "" }
 

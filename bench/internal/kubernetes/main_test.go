@@ -22,7 +22,7 @@ const (
 	imagesVariable = "OVERLAYD_TEST_IMAGES"
 )
 
-var programs = []string{"kubelet", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-proxy", "kubectl", "etcd", "containerd", "busybox", "nft", "iptables", "nsenter", "make"}
+var programs = []string{"kubelet", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-proxy", "kubectl", "etcd", "containerd", "busybox", "nft", "iptables", "ethtool", "nsenter", "make"}
 
 func TestMain(m *testing.M) {
 	flag.Parse()

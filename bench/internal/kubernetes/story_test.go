@@ -4,6 +4,7 @@ package kubernetes
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -17,6 +18,7 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/bench/internal/doctortest"
+	"github.com/overlayd/overlayd/bench/internal/hosttest"
 	"github.com/overlayd/overlayd/bench/load"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
@@ -272,12 +274,14 @@ func (s *story) withoutLoss(t *testing.T, change func()) {
 
 func (s *story) narrowPath(t *testing.T) {
 	transfer := func() error {
-		_, err := load.TCP(t.Context(), load.TCPConfig{From: s.web[0], To: s.web[1], Address: s.web[1].ips[0], Bytes: 10 << 20, Verify: true, Stall: time.Minute})
+		ctx, cancel := context.WithTimeout(t.Context(), hosttest.Patience()) // a transfer that only crawls never stalls
+		defer cancel()
+		_, err := load.TCP(ctx, load.TCPConfig{From: s.web[0], To: s.web[1], Address: s.web[1].ips[0], Bytes: 10 << 20, Verify: true, Stall: time.Minute})
 		time.Sleep(200 * time.Millisecond)
 		return err
 	}
-	for _, n := range s.nodes { // a veth passes superframes of any size
-		n.sh(t, "ip link set eth0 gso_max_segs 1")
+	for _, n := range s.nodes {
+		n.sh(t, "%s", hosttest.Segment("eth0"))
 	}
 	during(t, func() {
 		sh(t, "nft 'add table bridge narrow; add chain bridge narrow f { type filter hook forward priority filter; }; add rule bridge narrow f meta length > 1400 drop'")

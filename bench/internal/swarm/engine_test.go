@@ -22,10 +22,10 @@ func withDataPath(s *swarm) {
 
 func (h *host) privateAddress() string { return fmt.Sprint("198.51.100.", h.number) }
 
-// plugPrivate connects a new host to the bridge of withDataPath. A veth would pass GSO packets of any size.
+// plugPrivate connects a new host to the bridge of withDataPath.
 func (h *host) plugPrivate() {
-	hosttest.Sh(h.t, "ip link add p%s up master private gso_max_segs 1 type veth peer name private netns %d", h.name, h.PID)
-	h.sh("ip address add %s/24 dev private; ip link set private up gso_max_segs 1", h.privateAddress())
+	hosttest.Sh(h.t, "ip link add p%s up master private type veth peer name private netns %d; %s", h.name, h.PID, hosttest.Segment("p"+h.name))
+	h.sh("ip address add %s/24 dev private; ip link set private up; %s", h.privateAddress(), hosttest.Segment("private"))
 }
 
 // TestUnusualSwarm has a data path of its own behind a hop that limits only UDP, engines like the snap, an encrypted ingress network, a

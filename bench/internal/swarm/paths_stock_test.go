@@ -158,8 +158,8 @@ func TestDockersPaths(t *testing.T) {
 	s := newShop(t, 1)
 	h1, h2 := s.hosts[0], s.create(2)
 	h2.sh("docker import %s/shop.tar shop", s.dir)
-	for _, h := range s.hosts { // a veth passes GSO packets of any size
-		h.sh("ip link set eth0 mtu 1500 gso_max_segs 1")
+	for _, h := range s.hosts {
+		h.sh("ip link set eth0 mtu 1500; %s", hosttest.Segment("eth0"))
 	}
 	hosttest.Sh(t, "nft '%s'", silentHop)
 	defer hosttest.Sh(t, "nft delete table bridge hop")

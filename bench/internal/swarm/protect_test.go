@@ -74,7 +74,7 @@ func TestProtect(t *testing.T) {
 	h1, h2, h3 := s.hosts[0], s.create(2), s.create(3)
 	h1.sh("ip link set eth0 mtu 1450")
 	for _, h := range []*host{h2, h3} {
-		h.sh("ip link set eth0 gso_max_segs 1") // a veth passes GSO packets of any size
+		h.sh("%s", hosttest.Segment("eth0"))
 	}
 	s.join(h2)
 	s.join(h3)

@@ -104,7 +104,7 @@ func newShop(t *testing.T, hosts int, options ...func(*swarm)) shop {
 		s.join(s.create(number))
 	}
 	for _, h := range s.hosts {
-		hosttest.Sh(t, "ip link set %s gso_max_segs 1", h.name) // a veth passes GSO packets whatever its MTU
+		hosttest.Sh(t, "%s", hosttest.Segment(h.name))
 		h.sh("ip link set eth0 mtu 1450; docker import %s/shop.tar shop", s.dir)
 	}
 	s.docker("network create --driver overlay --attachable edge")
