@@ -94,8 +94,13 @@ func flowOf(d *kerneldrops.Drop) kerneldrops.Drop {
 
 // noise reports whether a drop is harmless, or hit a broadcast or multicast, of which every network drops many.
 func noise(d *kerneldrops.Drop) bool {
-	if d.PacketType == unix.PACKET_BROADCAST || d.PacketType == unix.PACKET_MULTICAST || d.Destination.IsMulticast() ||
-		d.Destination.String() == "255.255.255.255" {
+	switch d.PacketType {
+	case unix.PACKET_BROADCAST, unix.PACKET_MULTICAST:
+		return true
+	case unix.PACKET_LOOPBACK: // the sender's own copy of either; unicast on the loopback device is PACKET_HOST
+		return true
+	}
+	if d.Destination.IsMulticast() || d.Destination.String() == "255.255.255.255" {
 		return true
 	}
 	return d.Reason != kerneldrops.NoSocket && kerneldrops.Explain(d.Reason, d.Function).Harmless
