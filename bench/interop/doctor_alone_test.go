@@ -22,6 +22,7 @@ import (
 	"github.com/google/nftables/expr"
 	"github.com/vishvananda/netlink"
 
+	"github.com/overlayd/overlayd/bench/load"
 	lab "github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/internal/netfilter/nft"
 	"github.com/overlayd/overlayd/vtep/link"
@@ -256,7 +257,7 @@ func TestDoctorAloneSwarm(t *testing.T) {
 		}
 	}
 	fixes := map[*dockerHost]string{b: fixIn(t, ask(a), "hairpin", "203.0.113.2"), a: fixIn(t, ask(b), "hairpin", "203.0.113.1")}
-	for step := range 2 {
+	for step := range 3 {
 		for h, fix := range fixes {
 			command := strings.Split(fix, "\n")[step]
 			shell(t, h.host, command)
@@ -265,6 +266,9 @@ func TestDoctorAloneSwarm(t *testing.T) {
 	}
 	injectFault(t, l.Router(), noHairpin)
 	works("the router has stopped the hairpin")
+	// NAT treats the checksums of GSO packets and of single ones differently.
+	_, err := load.TCP(t.Context(), load.TCPConfig{From: web, To: db, Address: db.ip, Direction: load.Both, Bytes: 1 << 20, Verify: true})
+	linktest.Must(t, err)
 	for _, h := range []*dockerHost{a, b} { // the flows of earlier probes still take the hairpin
 		on(t, h.host, func() error { return netlink.ConntrackTableFlush(netlink.ConntrackTable) })
 	}

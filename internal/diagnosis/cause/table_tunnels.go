@@ -32,9 +32,11 @@ var _ = register([]Entry{
 		Effect: "[unused:overlayd's networks are not affected, and no service was seen to use Docker's; " +
 			"on those, ]each packet makes a hairpin through the router's NAT, " +
 			"which is slower and can drop large packets and flows",
-		Fix: "run doctor on each node of this subnet, and note its two commands. Step 1: " +
+		Fix: "run doctor on each node of this subnet, and note its three commands. Step 1: " +
 			"on all other nodes, run `iptables -t nat -I INPUT -s {private} -p udp --dport {port} -j SNAT --to-source " +
-			"{floating}`. Step 2, only after step 1 of every node: on all other nodes, " +
+			"{floating}`. NAT damages the offloaded checksums of VXLAN, so also " +
+			"run `iptables -t mangle -I OUTPUT -d {floating} -p udp --dport {port} -j CHECKSUM --checksum-fill`. " +
+			"Step 2, only after step 1 of every node: on all other nodes, " +
 			"run `iptables -t nat -I OUTPUT -d {floating} -j DNAT --to-destination {private}`. " +
 			"In this order nothing is interrupted. Add the rules to the saved ones. " +
 			"They do not suit overlays with --opt encrypted",
