@@ -99,6 +99,7 @@ func (w *world) overlayProbes(tr traits, c, stranger container, netns string) (p
 	if !tr.overlay {
 		return nil
 	}
+	findsPeers := c.open() || !tr.oldResolver // see docs/reference/limits.md
 	for _, n := range c.networks {
 		for i, peer := range n.peer() {
 			probes = append(probes, probe{fmt.Sprint("TCP to the peer ", peer), true,
@@ -107,7 +108,7 @@ func (w *world) overlayProbes(tr traits, c, stranger container, netns string) (p
 		if !n.encrypted { // the LAN can see what leaves the host
 			probes = append(probes, probe{"a forged source address on " + n.name, false, w.forge(netns, n.peer()[0].Next(), n.peer()[0])})
 		}
-		probes = append(probes, probe{"the name of the peer on " + n.name, true, resolve(netns, tr.resolver, "peer-"+n.name+".", n.peer()[0])})
+		probes = append(probes, probe{"the name of the peer on " + n.name, findsPeers, resolve(netns, tr.resolver, "peer-"+n.name+".", n.peer()[0])})
 		for _, protocol := range []string{"tcp", "udp"} {
 			if !(tr.creates && tr.swarm) { // a Swarm has addresses only for its own services
 				probes = append(probes, probe{protocol + " to the peer's service address on " + n.name, n.services, balanced(netns, tr.resolver, protocol, "pool-"+n.name, n.name)})

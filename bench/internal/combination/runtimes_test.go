@@ -41,6 +41,7 @@ type traits struct {
 	anyIsBoth     bool // the runtime drops the host address 0.0.0.0, which opens the port for IPv6 too
 	creates       bool // Docker creates the networks
 	swarm         bool // each container is the task of a service
+	oldResolver   bool // Docker's DNS server forwards nothing for a task whose networks are all internal
 	resolver      netip.Addr
 }
 
@@ -310,11 +311,14 @@ func (r *docker) each(verb string) {
 }
 
 // swarm runs a service with one task for each container, in a Swarm of one node.
-type swarm struct{ docker }
+type swarm struct {
+	docker
+	oldEngine bool
+}
 
 func (r *swarm) traits() traits {
 	tr := r.docker.traits()
-	tr.hostAddresses, tr.swarm = false, true
+	tr.hostAddresses, tr.swarm, tr.oldResolver = false, true, r.oldEngine
 	return tr
 }
 
@@ -325,6 +329,7 @@ func (r *swarm) setUp(w *world) {
 			w.host.await("docker", "network", "inspect", n.name)
 		}
 	}
+	r.oldEngine = strings.HasPrefix(w.host.run("docker", "version", "--format", "{{.Server.Version}}"), "20.10.")
 	w.host.run("docker", "swarm", "init", "--advertise-addr", w.host.ip4().String(), "--data-path-port", "4790")
 	w.ctl(w.manager, "node", "promote", "host")
 	w.ctl(w.host, "docker", "setup", "--plugin", w.program("overlayd-swarm"))

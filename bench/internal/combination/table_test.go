@@ -52,7 +52,7 @@ func TestSwarm(t *testing.T) { play(t, &swarm{}) }
 func TestDockerCreates(t *testing.T) { play(t, &docker{creates: true}) }
 
 //test:docker
-func TestSwarmCreates(t *testing.T) { play(t, &swarm{docker{creates: true}}) }
+func TestSwarmCreates(t *testing.T) { play(t, &swarm{docker: docker{creates: true}}) }
 
 // play starts a container for each scenario. It probes them all after the start, and after each kind of restart.
 func play(t *testing.T, r runtime) {
