@@ -236,6 +236,38 @@ func TestChangedHandoversHeal(t *testing.T) {
 	}
 }
 
+// A runtime moves an interface into its container before it sets it up. Only an interface that goes down afterwards is a problem.
+func TestHandoverIsDownAtFirst(t *testing.T) {
+	c := newCluster(t)
+	h, container := c.hosts[0], linktest.Named(t, "tool")
+	a := endpoint(5, "/run/netns/"+container)
+	a.Handover, a.Interface = true, "ov5"
+	h.must(request{Op: "attach", Name: "blue", Attach: &a})
+	c.on(t, 0)(func() {
+		ns, err := netns.GetFromName(container)
+		linktest.Must(t, err)
+		defer ns.Close()
+		linktest.Must(t, netlink.LinkSetNsFd(linktest.Device(t, "ov5"), int(ns)))
+	})
+	for _, step := range []struct {
+		name     string
+		change   func(device string) error
+		reported bool
+	}{
+		{"moved", link.SetDown, false},
+		{"configured", func(device string) error {
+			return errors.Join(link.AddAddress(device, a.Addresses[0]), link.SetUp(device))
+		}, false},
+		{"set down", link.SetDown, true},
+	} {
+		linktest.In(t, container, func() { linktest.Must(t, step.change("ov5")) })
+		h.must(request{Op: "reconcile"})
+		if problem := h.network().Problem; strings.Contains(problem, "ov5 is down") != step.reported {
+			t.Errorf("%s: the problem is %q", step.name, problem)
+		}
+	}
+}
+
 // A container has two interfaces on one network, and is reached at the addresses of both.
 func TestTwoInterfacesOfAContainer(t *testing.T) {
 	c := newCluster(t)

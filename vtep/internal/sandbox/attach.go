@@ -50,6 +50,7 @@ type Interface struct {
 	ns      uint64 // ID of the container's namespace, whose path may be reused; 0 = not known, or Handover
 	routed  bool   // the network had a gateway interface when the default routes were set
 	adopted bool   // an earlier process created it, and this one has not checked it yet
+	offered bool   // this process created it for a container runtime, and has not yet seen it up with its addresses
 	trouble string // the part of Problem that needs an operator
 	lowered link.Lowered
 	given   link.Given // set by the container runtime
@@ -170,6 +171,7 @@ func (s *Sandbox) handOver(i *Interface, mode Mode) (link.Connected, error) {
 		return got, err
 	}
 	i.took(got)
+	i.offered = i.offered || got.Made
 	if mode == Verify && !got.Made {
 		_, _ = s.refresh(i, mode) // Problem has the error: the runtime may be moving the interface
 	}

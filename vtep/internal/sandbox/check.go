@@ -229,7 +229,10 @@ func (s *Sandbox) refresh(i *Interface, mode Mode) (got link.Connected, err erro
 	default:
 		i.took(got)
 		i.MTU, i.given, i.lacks, i.stale = s.mtu, got.Given, got.Lacks, got.Lacks
-		if got.Down {
+		if configured := len(got.Given.Addresses) > 0; configured {
+			i.offered = false
+		}
+		if got.Down && !i.offered { // a runtime moves the interface first, and sets it up last
 			i.trouble = fmt.Sprintf("its interface %s is down: run `%s ip link set %s up`",
 				got.Interface, Enter(i.NetNS), printable.Shell(got.Interface))
 		}
