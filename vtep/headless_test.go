@@ -79,12 +79,15 @@ func TestHeadlessHostsForwardUDPSuperframes(t *testing.T) {
 	mouth, ear := c.listen(t, 0, 7), c.listen(t, 1, 9)
 	raw, err := mouth.SyscallConn()
 	linktest.Must(t, err, raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.IPPROTO_UDP, unix.UDP_SEGMENT, 3) }), err)
+	reaches(t, c.containers[0], inside6(1), 56) // resolves the neighbour while the daemons run
 	for _, h := range c.hosts {
 		h.end()
-		_, err = mouth.WriteToUDPAddrPort([]byte("onetwoend"), netip.AddrPortFrom(inside4(1), 9))
-		linktest.Must(t, err)
-		if got := heard(t, ear, "end"); !slices.Equal(got, []string{"one", "two"}) {
-			t.Errorf("the container got %q", got)
+		for _, to := range []netip.Addr{inside6(1), inside4(1)} {
+			_, err = mouth.WriteToUDPAddrPort([]byte("onetwoend"), netip.AddrPortFrom(to, 9))
+			linktest.Must(t, err)
+			if got := heard(t, ear, "end"); !slices.Equal(got, []string{"one", "two"}) {
+				t.Errorf("the container got %q at %v", got, to)
+			}
 		}
 	}
 }
