@@ -114,9 +114,22 @@ func TestDiagnose(t *testing.T) {
 		if _, nodes, err := a.PatientReports(a.ctx(), true); err != nil || len(nodes) != 1 {
 			t.Errorf("with patience, the busy node's report is missing: %q, %v", nodes, err)
 		}
+		// The node gets the deadline with the request, and may reach it first. Its unfinished report is no all-clear.
+		got, nodes, err := a.Diagnose(lateTimer{a.ctx(), time.Now().Add(time.Second)}, true)
+		if err != nil || len(nodes) > 0 || len(got) != 1 || got[0].Check != "node_silent" {
+			t.Errorf("its examination is cut short, and doctor says %v, %q, %v", got, nodes, err)
+		}
 		b.halt()
 		if got, nodes := ask(); len(got) != 1 || got[0].Check != "node_silent" || len(nodes) > 0 {
 			t.Errorf("it is gone, and it says %v, %q", got, nodes)
 		}
 	})
 }
+
+// lateTimer is a context that outlasts its deadline, as on a busy host.
+type lateTimer struct {
+	context.Context
+	deadline time.Time
+}
+
+func (c lateTimer) Deadline() (time.Time, bool) { return c.deadline, true }

@@ -39,6 +39,21 @@ func HandlerOptions() connect.HandlerOption {
 	return connect.WithHandlerOptions(connect.WithReadMaxBytes(MaxRequest), connect.WithCompressMinBytes(16<<10))
 }
 
+// OnlyFinished is the option of the services that report what a node observes. A handler stops early if its context ends, and the
+// caller, whose own timer may fire later, would take the part for the whole. So such a response becomes an error. Streams are not
+// covered.
+func OnlyFinished() connect.HandlerOption {
+	return connect.WithInterceptors(connect.UnaryInterceptorFunc(func(next connect.UnaryFunc) connect.UnaryFunc {
+		return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
+			res, err := next(ctx, req)
+			if err == nil && ctx.Err() != nil {
+				return nil, Errorf(connect.CodeDeadlineExceeded, "the node did not finish in time, because it is busy or stopping: try again")
+			}
+			return res, err
+		}
+	}))
+}
+
 const (
 	// CallTimeout limits one request to one manager.
 	CallTimeout = 5 * time.Second
