@@ -260,9 +260,11 @@ func (n *Namespace) awaitUp(ctx context.Context, link string) error {
 		if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
 			return fmt.Errorf("list the addresses of %s of %s: %w", link, n.name, err)
 		}
-		// A vxlan device or a TAP has no carrier of its own: its state stays unknown.
+		// A vxlan device or a TAP has no carrier of its own: its state stays unknown. That of a veth is unknown only until the kernel
+		// has handled its carrier, which can take a second.
 		state := dev.Attrs().OperState
-		ready := err == nil && (state == netlink.OperUp || state == netlink.OperUnknown)
+		staysUnknown := state == netlink.OperUnknown && dev.Type() != "veth"
+		ready := err == nil && (state == netlink.OperUp || staysUnknown)
 		for _, a := range addrs {
 			ready = ready && a.Flags&unix.IFA_F_TENTATIVE == 0
 		}
