@@ -47,7 +47,7 @@ func OnlyFinished() connect.HandlerOption {
 		return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
 			res, err := next(ctx, req)
 			if err == nil && ctx.Err() != nil {
-				return nil, Errorf(connect.CodeDeadlineExceeded, "the node did not finish in time, because it is busy or stopping: try again")
+				return nil, Errorf(connect.CodeDeadlineExceeded, "the node did not finish, because it is busy or stopping: try again")
 			}
 			return res, err
 		}
