@@ -9,8 +9,8 @@ import (
 	"slices"
 )
 
-// releases are the commits whose exported names are promised: 0.1.0 to 0.5.0.
-var releases = []string{"0dd08cc", "e12dd05", "be8732c", "0c876eca", "32a7ac08"}
+// releases are the commits whose exported names are promised: 0.1.0 to 0.6.0.
+var releases = []string{"0dd08cc", "e12dd05", "be8732c", "0c876eca", "32a7ac08", "9778c8dd"}
 
 func main() {
 	findings, err := check(".")

@@ -29,11 +29,11 @@ func TestCommandsNameVersionRaise(t *testing.T) {
 	m.sh("backup %s/4", dir)
 	for i, line := range []string{"policy apply -", "cluster finish-upgrade", "restore " + dir + "/5"} {
 		warns(line+" --dry-run", 1)
-		m.prints(`version +4\n.*go back to 0.5.0, 0.4.0 or 0.3.0\n`, "cluster", "inspect")
+		m.prints(`version +4\n.*go back to 0.6.0, 0.5.0, 0.4.0 or 0.3.0\n`, "cluster", "inspect")
 		warns(line, 1)
-		want := `version +5\n.*go back to 0.5.0 or 0.4.0\n`
+		want := `version +5\n.*go back to 0.6.0, 0.5.0 or 0.4.0\n`
 		if line == "cluster finish-upgrade" {
-			want = `version +7\n`
+			want = `version +7\n.*go back to 0.6.0\n`
 		}
 		m.prints(want, "cluster", "inspect")
 		warns(line+" --dry-run", 0)

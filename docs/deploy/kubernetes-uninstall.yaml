@@ -1,13 +1,13 @@
 # Removes overlayd from all nodes, after `kubectl delete -f kubernetes.yaml`: see docs/kubernetes.md.
 apiVersion: apps/v1
 kind: DaemonSet
-metadata: {name: overlayd-uninstall, namespace: kube-system, labels: {app.kubernetes.io/version: 0.6.0}}
+metadata: {name: overlayd-uninstall, namespace: kube-system, labels: {app.kubernetes.io/version: 0.7.0}}
 spec:
   selector:
     matchLabels: {app: overlayd-uninstall}
   template:
     metadata:
-      labels: {app: overlayd-uninstall, app.kubernetes.io/version: 0.6.0}
+      labels: {app: overlayd-uninstall, app.kubernetes.io/version: 0.7.0}
     spec:
       hostNetwork: true
       hostPID: true

@@ -79,7 +79,7 @@ subjects: [{kind: ServiceAccount, name: overlayd, namespace: overlayd}]
 ---
 apiVersion: apps/v1
 kind: DaemonSet
-metadata: {name: overlayd, namespace: overlayd, labels: {app.kubernetes.io/version: 0.6.0}}
+metadata: {name: overlayd, namespace: overlayd, labels: {app.kubernetes.io/version: 0.7.0}}
 spec:
   selector:
     matchLabels: {app: overlayd}
@@ -88,7 +88,7 @@ spec:
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
   template:
     metadata:
-      labels: {app: overlayd, app.kubernetes.io/version: 0.6.0}
+      labels: {app: overlayd, app.kubernetes.io/version: 0.7.0}
       annotations: {kubectl.kubernetes.io/default-container: agent}
     spec:
       hostNetwork: true

@@ -7,7 +7,7 @@ import (
 )
 
 // Number is the version of this source tree. CONTRIBUTING.md says when and how to raise it.
-const Number = "0.6.0"
+const Number = "0.7.0"
 
 const module = "github.com/overlayd/overlayd"
 

@@ -10,7 +10,7 @@ import (
 var releases = []struct {
 	name    string
 	version uint32
-}{{"0.5.0", 6}, {"0.4.0", 5}, {"0.3.0", 4}, {"0.2.0", 3}, {"0.1.0", 1}}
+}{{"0.6.0", 7}, {"0.5.0", 6}, {"0.4.0", 5}, {"0.3.0", 4}, {"0.2.0", 3}, {"0.1.0", 1}}
 
 // Releases returns the earlier releases that support a cluster version, newest first.
 func Releases(version uint32) (names []string) {
