@@ -275,6 +275,31 @@ func (s script) fifth() {
 	s.clear("blue", false)
 }
 
+// sixth runs the command lines that the sixth release added.
+func (s script) sixth() {
+	t, h1, h2 := s.t, s.h1, s.h2
+	h1.sh("network create blue --subnet 10.42.0.0/24")
+	db, guest := s.add(h2, "blue", "db", ""), s.add(h1, "blue", "guest", "")
+	sees(t, guest, db.ip.String()+":80", guest.ip.String())
+
+	backup := t.TempDir() + "/backup"
+	h1.sh("backup %s", backup)
+	s.shows(h1, "network update blue --internal --wait --wait-timeout 20s -o json", `"unconfirmed": []`)
+	h1.exitsWith(0, "", "restore --dry-run "+backup, "blue", "internal")
+	h1.sh("token rotate worker --wait")
+	// On a network with egress, doctor would report that these hosts have no name server.
+	s.shows(h1, "doctor --container guest --watch 1s --attempts -o json", `"watch":`, `"container": "guest"`, `"attempts":`)
+
+	s.shows(h1, "node update n1 --relay on", "relays for other nodes")
+	s.shows(h2, "node update --behind-nat", "n2 is behind NAT")
+	s.shows(h1, "cluster inspect", "cluster version 7")
+	s.shows(h2, "node ls -o json", `"relay": "on"`, `"relaying": true`, `"behindNat": true`)
+	sees(t, guest, db.ip.String()+":80", guest.ip.String())
+	h1.sh("node update n1 --relay auto")
+	h2.sh("node update --behind-nat=false")
+	s.clear("blue", false)
+}
+
 // resolver is the address of the DNS server on each network.
 const resolver = "169.254.53.53"
 
@@ -305,6 +330,7 @@ func TestCommandLinesOfReleases(t *testing.T) {
 		{thirdRelease, buildThird, "new,untracked", script.third},
 		{fourthRelease, buildFourth, "new,untracked", script.fourth},
 		{fifthRelease, buildFifth, "new,untracked", script.fifth},
+		{sixthRelease, buildSixth, "new,untracked", script.sixth},
 	} {
 		for _, client := range []string{"its overlayctl", "this overlayctl"} {
 			t.Run(x.commit+"/"+client, func(t *testing.T) {

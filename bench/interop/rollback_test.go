@@ -39,11 +39,11 @@ func (m *member) goBack(r release) {
 // and routed networks work with their published ports and a service, and connections stay open.
 func TestUpgradeOfThirdRelease(t *testing.T) { upgradeAndGoBack(t, thirdRelease, (*member).goBack) }
 
-// TestUpgradeOfFourthRelease does the same at cluster version 5, with a policy. To go back, the package only restarts the daemon.
-func TestUpgradeOfFourthRelease(t *testing.T) { upgradeAndGoBack(t, fourthRelease, (*member).replace) }
-
-// TestUpgradeOfFifthRelease does the same at cluster version 6.
+// TestUpgradeOfFifthRelease does the same at cluster version 6, with a policy. To go back, the package only restarts the daemon.
 func TestUpgradeOfFifthRelease(t *testing.T) { upgradeAndGoBack(t, fifthRelease, (*member).replace) }
+
+// TestUpgradeOfSixthRelease does the same at cluster version 7. The worker is marked as behind NAT, so calls and gossip take its tunnel.
+func TestUpgradeOfSixthRelease(t *testing.T) { upgradeAndGoBack(t, sixthRelease, (*member).replace) }
 
 func upgradeAndGoBack(t *testing.T, commit string, goBack func(*member, release)) {
 	root(t)
@@ -70,6 +70,11 @@ func upgradeAndGoBack(t *testing.T, commit string, goBack func(*member, release)
 			m.release = old
 			m.start()
 			m.ctl(m.joining(h1)...)
+			if commit == sixthRelease {
+				h1.sh("node update n1 --relay on")
+				m.sh("node update --behind-nat")
+				s.shows(h1, "cluster inspect", "cluster version 7", "nodes can go back to", "0.6.0")
+			}
 		}
 		green = append(green, s.add(m, "green", fmt.Sprint("g", i), fmt.Sprint("--publish 8080:80 --alias pool", i)))
 		vault = append(vault, s.add(m, "vault", fmt.Sprint("v", i), "--publish 8081:80"))

@@ -23,6 +23,7 @@ const (
 	thirdRelease  = "be8732c"
 	fourthRelease = "0c876eca"
 	fifthRelease  = "32a7ac08"
+	sixthRelease  = "9778c8dd"
 )
 
 // release holds a release's binary paths. Empty paths select the current code.
@@ -33,6 +34,7 @@ func buildSecond() (release, error) { return buildRelease(secondRelease) }
 func buildThird() (release, error)  { return buildRelease(thirdRelease) }
 func buildFourth() (release, error) { return buildRelease(fourthRelease) }
 func buildFifth() (release, error)  { return buildRelease(fifthRelease) }
+func buildSixth() (release, error)  { return buildRelease(sixthRelease) }
 
 // runIn runs a command line of bash in a folder. Go commands in it share the build cache of the tests.
 func runIn(dir, line string) error {
