@@ -19,15 +19,18 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/consensus"
 	"github.com/overlayd/overlayd/controlplane/gossip"
+	"github.com/overlayd/overlayd/controlplane/gossip/gossiptest"
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
 	"github.com/overlayd/overlayd/controlplane/state"
+	"github.com/overlayd/overlayd/controlplane/wire"
+	"github.com/overlayd/overlayd/internal/virtualtest"
 )
 
 // stored describes a folder of testdata that a release has written: the data directories of a manager and a worker, a backup,
 // and the tokens. Its keys are used nowhere else. The node certificates expire, as on a host that was off for a long time.
 type stored struct {
 	folder  string
-	manager byte // last byte of its address; the worker has the next one
+	manager string // its address; the worker has the next one
 	version uint32
 	index   uint64 // of the worker's replica
 	digest  uint64
@@ -37,7 +40,7 @@ type stored struct {
 
 var releases = map[string]stored{
 	// The manager's Raft has a snapshot and later entries.
-	"0dd08cc": {"testdata/first", 1, 1, 16, 0x626f78f88ba9ec5a, `a manager AVAILABILITY_ACTIVE
+	"0dd08cc": {"testdata/first", "127.251.251.1", 1, 16, 0x626f78f88ba9ec5a, `a manager AVAILABILITY_ACTIVE
 blue 42 [10.42.0.0/24 2001:db8:42::/64] ["10.42.0.1" ""] mtu 1400 mss 1300
 blue/db 10.42.0.3 on w
 blue/web 10.42.0.2 on a
@@ -45,7 +48,7 @@ red 4096 [10.42.43.0/24] [""] mtu 0 mss 0
 red/ 10.42.43.1 on w
 w worker AVAILABILITY_DRAIN`, []string{"blue/web 10.42.0.2 on a", "red 4096 [10.42.43.0/24]"}},
 	// The digest also covers an alias with its service, a network of Docker, an encrypted ingress network, a task and its port.
-	"be8732c": {"testdata/third", 3, 4, 13, 0x8d63d5e90c5d9436, `a manager AVAILABILITY_ACTIVE
+	"be8732c": {"testdata/third", "127.251.251.3", 4, 13, 0x8d63d5e90c5d9436, `a manager AVAILABILITY_ACTIVE
 blue 42 [10.42.0.0/24 2001:db8:42::/64] ["" ""] mtu 0 mss 0
 blue/ 10.42.0.213 on pool
 blue/db 10.42.0.2 on w
@@ -56,7 +59,7 @@ mesh/task 10.44.0.1 on w
 shop 43 [10.43.0.0/24] [""] mtu 0 mss 0
 w worker AVAILABILITY_ACTIVE`, []string{"blue/ 10.42.0.213 on pool", "mesh/task 10.44.0.1 on w"}},
 	// The digest also covers a policy, a container's labels and policy, a Swarm's overlapping subnet and the options of the mesh.
-	"0c876eca": {"testdata/fourth", 5, 5, 15, 0xf78bbf67e2ec567b, `a manager AVAILABILITY_ACTIVE
+	"0c876eca": {"testdata/fourth", "127.251.251.5", 5, 15, 0xf78bbf67e2ec567b, `a manager AVAILABILITY_ACTIVE
 blue 42 [10.42.0.0/24] [""] mtu 0 mss 0
 blue/db 10.42.0.1 on w
 mesh 45 [10.44.0.0/24] [""] mtu 0 mss 0
@@ -65,19 +68,42 @@ mesh/task 10.44.0.1 on w
 shop 4096 [10.42.0.0/23] [""] mtu 0 mss 0
 w worker AVAILABILITY_ACTIVE`, []string{"blue/db 10.42.0.1 on w", "shop 4096 [10.42.0.0/23]"}},
 	// The digest also covers where the ports of a service answer, its affinity, and its preference for local replicas.
-	"32a7ac08": {"testdata/fifth", 7, 6, 11, 0x6c7ba782f7705d09, `a manager AVAILABILITY_ACTIVE
+	"32a7ac08": {"testdata/fifth", "127.251.251.7", 6, 11, 0x6c7ba782f7705d09, `a manager AVAILABILITY_ACTIVE
 blue 4096 [10.42.0.0/24] [""] mtu 0 mss 0
 blue/db 10.42.0.1 on w
 mesh 45 [10.44.0.0/24] [""] mtu 0 mss 0
 mesh/ 10.44.0.143 on shop
 mesh/ 10.44.0.233 on closed
 w worker AVAILABILITY_ACTIVE`, []string{"blue/db 10.42.0.1 on w", "mesh/ 10.44.0.143 on shop"}},
+	// The release's daemons wrote these. The digest also covers a relay, a worker behind NAT, gateway interfaces and spare addresses.
+	"9778c8dd": {"testdata/sixth", "192.0.2.9", 7, 23, 0x2026ef8f5b3359ea, `a manager AVAILABILITY_ACTIVE
+blue 42 [10.42.0.0/24] [""] mtu 0 mss 0
+blue/ 10.42.0.132 on w
+blue/ 10.42.0.133 on w
+blue/ 10.42.0.134 on w
+blue/ 10.42.0.135 on w
+blue/ 10.42.0.186 on a
+blue/ 10.42.0.187 on a
+blue/ 10.42.0.188 on a
+blue/ 10.42.0.189 on a
+blue/ 10.42.0.199 on w
+blue/ 10.42.0.253 on a
+blue/db 10.42.0.2 on w
+blue/web 10.42.0.1 on a
+w worker AVAILABILITY_ACTIVE`, []string{"blue/db 10.42.0.2 on w", "blue/web 10.42.0.1 on a"}},
 }
 
-// unpack creates a host from a data directory of a release. It keeps its address, which no other test uses.
-func (r stored) unpack(t *testing.T, name string, last byte) *host {
+// unpack creates the manager or the worker from its data directory. It keeps its address, which no other test uses.
+func (r stored) unpack(t *testing.T, name string) *host {
 	t.Helper()
-	h := &host{t: t, site: &site{timing: alone}, dir: filepath.Join(t.TempDir(), "data"), addr: netip.AddrFrom4([4]byte{127, 251, 251, last})}
+	h := &host{t: t, site: &site{timing: alone}, dir: filepath.Join(t.TempDir(), "data"), addr: netip.MustParseAddr(r.manager)}
+	if name == "worker" {
+		h.addr = h.addr.Next()
+	}
+	if !h.addr.IsLoopback() { // this machine lacks the address, so the host is alone on a network in memory
+		streams := &virtualtest.Network{Reachable: netip.PrefixFrom(h.addr, 24).Masked()}
+		h.site.control, h.site.gossip = &wire.Network{Listen: streams.Listen, Dial: streams.Dial}, gossiptest.NewNetwork(1)
+	}
 	if err := os.Mkdir(h.dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -152,7 +178,7 @@ func TestDirectoriesOfReleases(t *testing.T) {
 
 func (r stored) opensDirectories(t *testing.T) {
 	want := r.content
-	w := r.unpack(t, "worker", r.manager+1) // it forwards with this replica before it contacts another node
+	w := r.unpack(t, "worker") // it forwards with this replica before it contacts another node
 	if got := w.content(); got != want {
 		t.Errorf("the worker has\n%s\nwant\n%s", got, want)
 	}
@@ -168,7 +194,7 @@ func (r stored) opensDirectories(t *testing.T) {
 		t.Errorf("the digest is %#x at index %d", sum, index)
 	}
 
-	a := r.unpack(t, "manager", r.manager)
+	a := r.unpack(t, "manager")
 	for _, when := range []string{"as it was", "after a restart"} {
 		a.run()
 		a.until("the manager to lead", func() error {
@@ -206,7 +232,7 @@ func (r stored) opensDirectories(t *testing.T) {
 //test:foreground
 func TestNATVersionOnDirectoriesOfARelease(t *testing.T) {
 	r := releases["32a7ac08"]
-	a, w := r.unpack(t, "manager", r.manager), r.unpack(t, "worker", r.manager+1)
+	a, w := r.unpack(t, "manager"), r.unpack(t, "worker")
 	a.run()
 	w.run()
 	w.propose(update(&statev1.UpdateNode{Id: w.id(), BehindNat: new(true)}))
