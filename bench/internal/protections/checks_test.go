@@ -121,7 +121,7 @@ func (b *bed) awaitLeader() error {
 	})
 }
 
-// awaitFirewall ends the time in which a flush excuses traffic. The previous release needs a replica for the repair.
+// awaitFirewall ends the time in which a flush excuses traffic. 0.5.0 needs a replica for the repair.
 func (b *bed) awaitFirewall() error {
 	h := &b.model.hosts[worker]
 	if !h.flushed || !h.healthy() || h.old && !b.model.takesCommands() {

@@ -84,10 +84,10 @@ func (b *bed) set(s step) error {
 	if subjects[s.subject].owner == at {
 		m.confirm(at, s.subject)
 	}
-	if s.subject == underlay && m.hosts[at].old { // the previous release answers before the fast path of its predecessor has stopped
+	if s.subject == underlay && m.hosts[at].old { // 0.5.0 answers before the fast path of its predecessor has stopped
 		return b.awaitClosed()
 	}
-	if !tightens || m.hosts[manager].old { // the previous release names no hosts
+	if !tightens || m.hosts[manager].old { // 0.5.0 names no hosts
 		return nil
 	}
 	b.confirmUnnamed(s.subject, at, out)

@@ -187,6 +187,9 @@ func (d *drawer) switchRelease() {
 	s := step{verb: "release", host: h, choice: current}
 	if d.old[h] {
 		s.choice = previous
+		if d.percent(50) {
+			s.choice = recordless
+		}
 	}
 	d.add(s)
 	d.tighten()

@@ -18,8 +18,11 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// previousRelease is the commit of the release to which histories go back.
-const previousRelease = "32a7ac08"
+// The commits of the releases to which histories go back. The model expects as much of the previous release as of this one.
+const (
+	previousRelease   = "9778c8dd"
+	recordlessRelease = "32a7ac08"
+)
 
 func TestMain(m *testing.M) {
 	if os.Geteuid() != 0 || hosttest.Enter() {
@@ -47,15 +50,17 @@ var fixedHistories = map[string]string{
 		snapshot; set internal 1; set encryption 1; age h1 all last; start h1; restore last
 		set port 1; damage h2 all missing; start h2; recover; age h2 attachments.json first; reboot h2; start h2
 		stop h1; damage h2 copy.pb missing; start h2; flush h2`,
-	"outdated witnesses": `release h2 previous; fill h2; set encryption 1; release h2 current; set db-policy 1; free h2
-		release h2 previous; release h2 current; set db-policy 0
+	"outdated witnesses": `release h2 recordless; fill h2; set encryption 1; release h2 current; set db-policy 1; free h2
+		release h2 recordless; release h2 current; set db-policy 0
 		stop h1; damage h2 all missing; start h2; recover
 		set internal 1; set internal 0; set internal 1; set internal 0; stop h2; snapshot; start h2; age h1 raft first; start h1; recover
 		set db-policy 2; stop h1; age h2 copy.pb last; start h2`,
 	"daemons come and go": `set db-policy 1; stop h2; set db-policy 2; set internal 1; start h2
 		add killing h2 after 200µs; start h2; add
-		set remote-label 1; handover h2; release h2 previous; set port 1; set underlay 1; stop h2; release h2 current
+		set remote-label 1; handover h2; release h2 recordless; set port 1; set underlay 1; stop h2; release h2 current
 		damage h2 attachments.json cut; start h2; set cache-policy 1 killing h1 after 1ms; start h1; flush h2; set port 0`,
+	"a record of another release": `set db-policy 1; set port 1; stop h2; age h2 copy.pb first; release h2 previous; start h2
+		release h1 previous; set internal 1; stop h1; stop h2; damage h2 copy.pb missing; release h2 current; start h2`,
 }
 
 // TestHistories runs the fixed histories, or fresh ones with OVERLAYD_SOAK or OVERLAYD_SEED. OVERLAYD_HISTORIES is their number.
@@ -99,8 +104,9 @@ func buildReleases(t *testing.T) releases {
 	daemon, daemonErr := programtest.Path("overlayd")
 	_, clientErr := programtest.Path("overlayctl")
 	older, olderErr := programtest.Release(previousRelease)
-	linktest.Must(t, daemonErr, clientErr, olderErr)
-	return releases{current: filepath.Dir(daemon), previous: older}
+	oldest, oldestErr := programtest.Release(recordlessRelease)
+	linktest.Must(t, daemonErr, clientErr, olderErr, oldestErr)
+	return releases{current: filepath.Dir(daemon), previous: older, recordless: oldest}
 }
 
 type namedHistory struct {

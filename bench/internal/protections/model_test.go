@@ -16,7 +16,7 @@ type model struct {
 	// ceiling is the highest level that a healthy cluster may enforce, and highest is the highest that it ever had.
 	ceiling, highest levels
 	rolledBack       bool // the manager's log has gone back
-	restoredByOld    bool // the previous release has restored a backup
+	restoredByOld    bool // 0.5.0 has restored a backup
 	// unnamedGap has what overlayctl has said instead, if the policy of db allows `hosts` and it has named no gap for that.
 	unnamedGap string
 	snapshots  []snapshot
@@ -28,7 +28,7 @@ type hostModel struct {
 	synced  levels // the lowest in the replica of the running daemon
 	disk    disk
 	running bool
-	old     bool // it has the previous release, which has no record
+	old     bool // it has 0.5.0, which has no record
 	full    bool // its disk is
 	flushed bool // its firewall is, and no daemon has repaired it
 	cold    bool // no daemon has loaded the disk since the boot
@@ -152,13 +152,13 @@ func (m *model) behind(h host) (list []subject) {
 	return list
 }
 
-// mayHold reports whether a host may hold a protection against the manager's state. The previous release does not announce a restore,
+// mayHold reports whether a host may hold a protection against the manager's state. 0.5.0 does not announce a restore,
 // so a host that crashes during one can take it for a rollback.
 func (m *model) mayHold() bool { return m.rolledBack || m.restoredByOld }
 
 func (m *model) backup() { m.backups = append(m.backups, backup{m.stored, m.ceiling}) }
 
-// restored returns the subjects that a restore sets. Only the previous release undoes a removal or a rotation.
+// restored returns the subjects that a restore sets. Only 0.5.0 undoes a removal or a rotation.
 func (m *model) restored() (list []subject) {
 	for s := range subjectCount {
 		if subjects[s].owner == cluster && (!s.final() || m.hosts[manager].old) {
@@ -299,7 +299,7 @@ func (m *model) age(at host, file string, older snapshot) {
 	m.replace(at, file, older.disks[at])
 }
 
-// rollBack makes the manager's log older. Every replica may follow it, but only the previous release may obey it.
+// rollBack makes the manager's log older. Every replica may follow it, but only 0.5.0 may obey it.
 func (m *model) rollBack(stored levels) {
 	m.rolledBack = true
 	m.reviveLabel(stored)
@@ -373,7 +373,7 @@ func closes(f flow, level func(condition) int) bool {
 // mayPass reports whether a datagram may arrive now.
 func (m *model) mayPass(f flow) bool {
 	flushed := m.hosts[worker].flushed
-	raisesGatewaysFirst := m.hosts[worker].old // the previous release writes their rules a moment later
+	raisesGatewaysFirst := m.hosts[worker].old // 0.5.0 writes their rules a moment later
 	switch {
 	case f.never, f.firewalled && !flushed && !raisesGatewaysFirst:
 		return false

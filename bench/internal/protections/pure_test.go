@@ -46,7 +46,7 @@ func play(t *testing.T, text string) *model {
 		case "reboot":
 			m.reboot(s.host)
 		case "release":
-			m.hosts[s.host].old = s.choice == previous
+			m.hosts[s.host].old = s.choice == recordless
 		case "snapshot":
 			m.snapshot()
 		case "damage":
@@ -104,15 +104,15 @@ func TestModel(t *testing.T) {
 		{"set removal 1; reboot h2; start h2; age h1 raft first", removed, denied},
 		{"set removal 1; stop h2; damage h2 protections.json cut; reboot h2; start h2; age h1 raft first", removed, either},
 		{"set db-policy 1; age h1 raft first; " + bothLost, toDB, either},
-		{"set db-policy 1; age h2 copy.pb first; release h2 previous; start h2", toDB, either},
-		{"set db-policy 1; stop h2; release h2 previous; start h2", toDB, denied},
+		{"set db-policy 1; age h2 copy.pb first; release h2 recordless; start h2", toDB, either},
+		{"set db-policy 1; stop h2; release h2 recordless; start h2", toDB, denied},
 		{"set db-policy 1; stop h2; snapshot; age h1 raft first; age h2 all last; start h2", toDB, denied},
-		{"set db-policy 1; stop h2; snapshot; age h1 raft first; age h2 all last; release h2 previous; start h2", toDB, either},
+		{"set db-policy 1; stop h2; snapshot; age h1 raft first; age h2 all last; release h2 recordless; start h2", toDB, either},
 
 		{"set db-policy 1; restore first", toDB, required},
 		{"set db-policy 1; backup; set db-policy 2; restore last", toDB, denied},
 		{"set removal 1; restore first", removed, denied},
-		{"set removal 1; release h1 previous; restore first", removed, either},
+		{"set removal 1; release h1 recordless; restore first", removed, either},
 		{"set port 1; restore first", published, denied},
 
 		{"", "lan to api", denied},

@@ -201,12 +201,12 @@ func (b *bed) switchRelease(n *node, release string) error {
 	}
 	h := &b.model.hosts[n.host]
 	if h.healthy() && n.daemon.supervised {
-		n.release, h.old = release, release == previous
+		n.release, h.old = release, release == recordless
 		return b.handOver(n, 0)
 	}
 	ran := n.daemon != nil
 	err := b.stop(n)
-	n.release, h.old = release, release == previous
+	n.release, h.old = release, release == recordless
 	if err != nil || !ran {
 		return err
 	}

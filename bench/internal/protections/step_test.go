@@ -27,6 +27,7 @@ const (
 	first, last         = "first", "last"
 	missing, empty, cut = "missing", "empty", "cut"
 	previous, current   = "previous", "current"
+	recordless          = "recordless" // 0.5.0, the last release without a record of protections
 )
 
 // form says which words follow a verb, in this order.
@@ -47,7 +48,7 @@ var forms = map[string]form{
 	"start":    {host: true},
 	"reboot":   {host: true}, // cuts the power, and does not start the daemon
 	"handover": {host: true},
-	"release":  {host: true, choices: []string{previous, current}},
+	"release":  {host: true, choices: []string{recordless, previous, current}},
 	"snapshot": {}, // of all data directories
 	"damage":   {host: true, file: true, choices: []string{missing, empty, cut}},
 	"age":      {host: true, file: true, choices: []string{first, last}},
