@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -137,6 +138,7 @@ func TestClusterDemo(t *testing.T) {
 			t.Errorf("%q is not in what is shown", want)
 		}
 	}
+	hasReadmeExcerpt(t, out.String())
 	if strings.Contains(out.String(), "OVLTKN") {
 		t.Error("a token is shown")
 	}
@@ -147,6 +149,29 @@ func TestClusterDemo(t *testing.T) {
 		t.Fatal("nobody was killed")
 	}
 	seen.nothingLeft(t)
+}
+
+// hasReadmeExcerpt expects the lines that the README shows of `make lab`, in their order and with any numbers.
+func hasReadmeExcerpt(t *testing.T, output string) {
+	t.Helper()
+	readme, err := os.ReadFile("../../README.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	excerpt := regexp.MustCompile("(?s)`make lab` prints.*?```text\n(.*?)```").FindSubmatch(readme)
+	if excerpt == nil {
+		t.Fatal("README.md shows no output of make lab")
+	}
+	number := regexp.MustCompile(`\d+([.,]\d+)*`)
+	rest := number.ReplaceAllString(output, "N")
+	for line := range strings.Lines(string(excerpt[1])) {
+		_, after, found := strings.Cut(rest, number.ReplaceAllString(line, "N"))
+		if !found {
+			t.Errorf("README.md shows %q, which the lab does not print there", line)
+			return
+		}
+		rest = after
+	}
 }
 
 // TestClusterRefused makes the cluster reject a request midway through the setup.

@@ -40,7 +40,7 @@ var runElsewhere = map[string]struct{ files, test, call string }{
 
 var inlineCommand = regexp.MustCompile("`((?:sudo|make|go|docker|kubectl|(?:bin/)?overlay(?:ctl|d))\\s[^`]+)`")
 
-// shownOutput matches what doctor prints in the README.
+// shownOutput matches the output that the README shows. TestClusterDemo in bench/testbed checks that of the lab.
 var shownOutput = regexp.MustCompile("(?s)```text(\n.*?\n) *```")
 
 // readmeCommands returns the lines of the README's code blocks and the commands in its prose, without comments.
@@ -114,7 +114,8 @@ func TestReadmeRuns(t *testing.T) {
 
 // TestReadmeDoctor compares the README's finding with what doctor prints for Docker's bridge behind an uplink of 1450 bytes.
 func TestReadmeDoctor(t *testing.T) {
-	shown := shownOutput.FindStringSubmatch(read(t, root+"README.md"))
+	_, afterCommand, _ := strings.Cut(read(t, root+"README.md"), "sudo bin/overlayctl doctor\n")
+	shown := shownOutput.FindStringSubmatch(afterCommand)
 	if shown == nil {
 		t.Fatal("README.md shows no output of doctor")
 	}
