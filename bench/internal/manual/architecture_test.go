@@ -67,8 +67,8 @@ func TestPackagesForImport(t *testing.T) {
 
 // Each question names one to three files, which exist.
 func TestQuestionsNameFewFiles(t *testing.T) {
-	questions := strings.Split(architecture(t, "Five questions"), "\n### ")[1:]
-	if len(questions) != 5 {
+	questions := strings.Split(architecture(t, "Questions"), "\n### ")[1:]
+	if len(questions) != 7 {
 		t.Errorf("there are %d questions", len(questions))
 	}
 	for _, text := range questions {
