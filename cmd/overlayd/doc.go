@@ -21,9 +21,11 @@
 //   - the allowed underlay: uplinks.go, and package uplink in cmd/internal
 //   - the cluster: packages agent and service in cmd/internal; agent/restore.go has the startup sequence
 //
-// Concurrency: package main starts one goroutine each for "vtep" (VTEP.Run), "api" (the local API) and "metrics" (if
-// it is on), and waits for all of them. The first to fail ends the others. The packages that they run describe their
-// own goroutines.
+// Concurrency: run.go starts a goroutine for each part, and waits for all of them. The first to fail ends the others.
+// "underlay", "control plane" and the watchdog start at once, and member.go starts the parts of the control plane. When
+// all networks are known, "vtep" (VTEP.Run), "history" and "api" (the local API) follow. So do "rules", "protections",
+// "host", "drops" and "metrics", if the daemon has those parts. The API stops first, and forwarding last. The packages
+// that they run describe their own goroutines.
 //
 // This command connects vtep and controlplane/api, which must not import each other. To keep the daemon small, it must
 // not import gopacket or any bench package.
