@@ -118,6 +118,11 @@ func (c *Conn) exchange(m []byte, each func(Attrs)) (interrupted bool, err error
 	return interrupted, cmp.Or(closed, err)
 }
 
+// discardAnswers empties the socket.
+func (c *Conn) discardAnswers() {
+	_ = c.raw.Control(func(fd uintptr) { _ = receive(fd, func(syscall.NlMsghdr, Attrs) {}) }) // they are of no interest
+}
+
 // message encodes a request. Only the messages around a batch use the subsystem in the netfilter header.
 func message(kind, flags uint16, family nftables.TableFamily, data []byte) []byte {
 	m := make([]byte, unix.SizeofNlMsghdr)

@@ -45,3 +45,23 @@ func (t *Table) Own() error {
 
 // SyscallConn returns the socket, so that another process can keep an owned table alive.
 func (t *Table) SyscallConn() (syscall.RawConn, error) { return t.conn.raw, nil }
+
+// Inherit makes t the owner of a table that another process has created with Own. socket is the descriptor that this process has
+// got from it, and the caller closes it. Call Inherit before any other method.
+func (t *Table) Inherit(socket int) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	// The library accepts no socket of its caller, so the inherited one takes the place of its own. The runtime does not poll that
+	// one. No read needs to wait, because the kernel queues its answers within the system call of the request.
+	err := unix.SetNonblock(socket, true)
+	if err == nil {
+		closed := t.conn.raw.Control(func(fd uintptr) { err = unix.Dup3(socket, int(fd), unix.O_CLOEXEC) })
+		err = cmp.Or(closed, err)
+	}
+	if err != nil {
+		return fmt.Errorf("taking over the table %s %s from the previous process: %w", FamilyName(t.id.Family), t.id.Name, err)
+	}
+	t.conn.discardAnswers() // the previous process may have died in a transaction
+	t.owned = true
+	return nil
+}

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/google/nftables"
@@ -85,6 +84,19 @@ func (t *Table) Chains() ([]string, error) {
 		return nil, err
 	}
 	return slices.Collect(maps.Keys(t.known.chains)), nil
+}
+
+// Keys returns the keys that some sets have. A missing set has none.
+func (t *Table) Keys(sets ...string) (keys []string, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if err := t.refresh(); err != nil {
+		return nil, err
+	}
+	for _, name := range sets {
+		keys = slices.AppendSeq(keys, maps.Keys(t.known.sets[name]))
+	}
+	return keys, nil
 }
 
 // refresh reads the table unless the cache is still right.
@@ -195,7 +207,7 @@ func (t *Table) commit(steps ...func()) error {
 	}
 	err := errors.Join(t.conn.socket.SetDeadline(time.Now().Add(timeout)), t.conn.Flush())
 	if err != nil {
-		_ = t.conn.raw.Control(func(fd uintptr) { _ = receive(fd, func(syscall.NlMsghdr, Attrs) {}) }) // discards the other answers
+		t.conn.discardAnswers() // Flush has read only up to the first error
 		return fmt.Errorf("writing the table %s %s to nftables: %w", FamilyName(t.id.Family), t.id.Name, err)
 	}
 	return nil
