@@ -120,6 +120,17 @@ networks:
 	b.shows("mtu 1350", "exec", "client", "busybox", "ip", "link", "show", "eth0")
 	a.docker("run", "--rm", "--network", "shop_default", engine.Image, "busybox", "ping", "-c", "1", "-W", "10", "client") // its first lookup
 
+	t.Log("a container with few ports mixes names that overlayd answers with names that Docker answers")
+	b.sleeper("mixer", "--network", "shop_default", "--sysctl", "net.ipv4.ip_local_port_range=40000 40015")
+	mixer := b.enter("mixer")
+	for i := range 200 {
+		resolved(t, mixer, dockerDNS, "mixer", dns.TypeA, 1)
+		if got := resolved(t, mixer, dockerDNS, "web", dns.TypeA, 1)[0] + ":80"; got != web {
+			t.Fatalf("lookup %d resolves the service to %s, want %s", i, got, web)
+		}
+	}
+	b.docker("rm", "--force", "mixer")
+
 	t.Log("a replica becomes unhealthy, and the project is recreated on the first host")
 	a.docker("exec", "shop_web_1", "busybox", "touch", "/sick")
 	spreads(t, client, web, "b")

@@ -3,7 +3,6 @@ package directory
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -12,14 +11,12 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/google/nftables"
-	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/discovery/names"
@@ -34,16 +31,13 @@ import (
 // A network driver cannot give a container a DNS server, and Docker's embedded one knows only its own engine. So a front listens
 // in the container, and a DNAT rule sends it the queries for the embedded server. It answers for services and for containers of
 // other hosts, and passes all else on. The rule belongs to a socket of the daemon: without a daemon, Docker answers again.
-// lease.go does the same for a daemon that hangs.
+// redirect.go has the rule, and lease.go suspends it while the daemon hangs.
 
 var embedded = netip.MustParseAddrPort("127.0.0.11:53")
 
 const (
-	frontTable = "overlayd-dns"
 	// frontPort is above the default range of ephemeral ports. It is fixed, so that conntrack entries stay right over a restart.
-	frontPort = 61053
-	// frontMark is the fwmark of the front's own queries.
-	frontMark   = 0x6f000000
+	frontPort   = 61053
 	frontBuffer = 4 << 20 // bytes: a burst of some thousand queries
 	// inventoryTime is how long the first queries of a container wait for the engine to list it.
 	inventoryTime = 2 * time.Second
@@ -110,19 +104,43 @@ type front struct {
 	opened  time.Time
 	slot    fdstore.Slot
 
-	udp    net.PacketConn
-	tcp    net.Listener
-	rule   io.Closer // the socket that owns the table
-	lease  *lease
-	server *names.Server
+	udp      net.PacketConn
+	tcp      net.Listener
+	table    *nft.Table // its socket owns the table
+	redirect redirect
+	lease    *lease
+	server   *names.Server
 
 	spec    atomic.Pointer[frontSpec]
 	dialing sync.Mutex // each dial takes a thread
 }
 
-// open takes over the sockets of the previous process, or creates them.
+// open takes over the sockets and the table of the previous process, or creates them.
 func (f *front) open() (err error) {
-	for _, fd := range f.slot.Take(3, nil) {
+	f.table, err = nft.Open(nftables.TableFamilyINet, frontTable)
+	if err != nil {
+		return err
+	}
+	if inherited := f.slot.Take(3, nil); inherited != nil {
+		err = f.inherit(inherited)
+	} else {
+		err = f.create()
+	}
+	if err != nil {
+		return err
+	}
+	// An inherited table may have the rules of another release.
+	f.redirect = redirect{udp: uint16(f.udp.LocalAddr().(*net.UDPAddr).Port), tcp: uint16(f.tcp.Addr().(*net.TCPAddr).Port)}
+	if err := f.redirect.install(f.table); err != nil {
+		return err
+	}
+	f.slot.PutFiles(1, f.udp.(syscall.Conn), f.tcp.(syscall.Conn), f.table)
+	return nil
+}
+
+// inherit takes the three sockets of the previous process, in any order.
+func (f *front) inherit(sockets []int) (err error) {
+	for _, fd := range sockets {
 		file, failed := os.NewFile(uintptr(fd), "DNS socket"), error(nil)
 		switch kind, _ := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_TYPE); kind {
 		case unix.SOCK_STREAM:
@@ -130,14 +148,15 @@ func (f *front) open() (err error) {
 		case unix.SOCK_DGRAM:
 			f.udp, failed = net.FilePacketConn(file)
 		default:
-			f.rule = file
-			continue
+			failed = f.table.Inherit(fd)
 		}
 		err = errors.Join(err, failed, file.Close())
 	}
-	if f.rule != nil || err != nil {
-		return err
-	}
+	return err
+}
+
+// create opens the sockets, and creates the empty table.
+func (f *front) create() (err error) {
 	// The loopback device of a new container may still be down.
 	freeBind := [3]int{unix.SOL_IP, unix.IP_FREEBIND, 1}
 	receiveBuffer := [3]int{unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, frontBuffer}
@@ -151,19 +170,7 @@ func (f *front) open() (err error) {
 	if err != nil {
 		return err
 	}
-	table, err := nft.Open(nftables.TableFamilyINet, frontTable)
-	if err != nil {
-		return err
-	}
-	f.rule = table
-	if err := table.Own(); err != nil {
-		return err
-	}
-	if _, err := table.Apply(redirect(f.udp.LocalAddr().(*net.UDPAddr).Port, f.tcp.Addr().(*net.TCPAddr).Port)); err != nil {
-		return err
-	}
-	f.slot.PutFiles(1, f.udp.(syscall.Conn), f.tcp.(syscall.Conn), table)
-	return nil
+	return f.table.Own()
 }
 
 // listen binds frontPort, or any port if the container uses that one.
@@ -189,22 +196,6 @@ func setOptions(options ...[3]int) func(string, string, syscall.RawConn) error {
 	}
 }
 
-// redirect returns the DNAT rules, which precede Docker's own.
-func redirect(udp, tcp int) *nft.Ruleset {
-	at, priority := embedded.Addr(), nftables.ChainPriorityRef(*nftables.ChainPriorityNATDest-1)
-	marked := nft.Meta(expr.MetaKeyMARK, binary.NativeEndian.AppendUint32(nil, frontMark)...)
-	query := slices.Concat(nft.OfFamily(at), nft.Destination(at).Is(at.AsSlice()...), nft.Not(marked))
-	return &nft.Ruleset{Chains: []nft.Chain{{
-		Chain: nft.BaseChain("output", nftables.ChainTypeNAT, nftables.ChainHookOutput, priority),
-		Rules: func(r *nft.Rules) {
-			for protocol, port := range map[byte]int{unix.IPPROTO_UDP: udp, unix.IPPROTO_TCP: tcp} {
-				toDNSPort := nft.DestinationPort().Is(nft.U16(embedded.Port())...)
-				r.Add("", query, nft.Protocol(protocol), toDNSPort, nft.LoadPort(uint16(port)), nft.DNAT(at))
-			}
-		},
-	}}}
-}
-
 func (f *front) Apply(spec frontSpec) (err error) {
 	f.spec.Store(&spec)
 	if f.server == nil {
@@ -218,8 +209,8 @@ func (f *front) Close(bool) {
 	if f.lease != nil {
 		f.lease.close()
 	}
-	if f.rule != nil {
-		_ = f.rule.Close() // first, so that new queries go to Docker
+	if f.table != nil {
+		_ = f.table.Close() // first, so that new queries go to Docker
 	}
 	if f.server != nil {
 		f.servers.closed(names.Drain(f.server))

@@ -66,6 +66,9 @@ func (f *front) DialUpstream(protocol string) (c net.Conn, err error) {
 	f.dialing.Lock()
 	defer f.dialing.Unlock()
 	dialer := net.Dialer{Timeout: time.Second, Control: setOptions([3]int{unix.SOL_SOCKET, unix.SO_MARK, frontMark})}
+	if f.redirect.noZone && protocol == "udp" {
+		dialer.LocalAddr = &net.UDPAddr{IP: sourceWithoutZone.AsSlice()}
+	}
 	err = f.ns.Do(func() error {
 		c, err = dialer.Dial(protocol+"4", embedded.String())
 		return err
