@@ -27,6 +27,12 @@ import (
 // beforeDocker precedes the DNAT rules of Docker's own routing mesh. The first DNAT of a connection wins.
 var beforeDocker = nftables.ChainPriorityRef(*nftables.ChainPriorityNATDest - 1)
 
+// addressSelectors are the names of the selectors for IPv4 and IPv6 service addresses.
+var addressSelectors = [2]string{"ip4", "ip6"}
+
+// targetsSuffix follows the name of a selector in that of the set of its targets.
+const targetsSuffix = "_targets"
+
 // Target is what a client connects to: a service address, or a protocol and a port of the host.
 type Target struct {
 	Address  netip.Addr
@@ -100,7 +106,7 @@ type selector struct {
 // balance adds the maps and the chain for the targets of a selector, and to entry the rule that leads there.
 func (s *builder) balance(entry *nft.Rules, by selector) {
 	family, address := nft.Family(by.family)
-	targets := nft.Set{Elements: map[string]string{}, Set: nftables.Set{Name: s.prefix + by.name + "_targets", KeyType: by.kind}}
+	targets := nft.Set{Elements: map[string]string{}, Set: nftables.Set{Name: s.prefix + by.name + targetsSuffix, KeyType: by.kind}}
 	var replicas []nft.Set
 	byClient := map[string]Pool{} // by key
 	for t, p := range s.Pools {
@@ -185,7 +191,7 @@ func (s *builder) client() {
 			return t.Address.AsSlice()
 		}
 		s.balance(&output, selector{
-			name:   []string{"ip4", "ip6"}[i],
+			name:   addressSelectors[i],
 			family: family,
 			match:  nft.OfFamily(family),
 			field:  nft.Destination(family),

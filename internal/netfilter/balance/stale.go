@@ -28,6 +28,29 @@ func (s *Services) Strands(old *Services) bool {
 	return len(s.Pools) > len(old.Pools)
 }
 
+// AddressSets names the sets in which AddTo lists the service addresses.
+func AddressSets(prefix string) []string {
+	return []string{prefix + addressSelectors[0] + targetsSuffix, prefix + addressSelectors[1] + targetsSuffix}
+}
+
+// Removed returns the service addresses that the rules of an earlier process have, and that none of now has. keys are those of
+// its AddressSets. The result serves as the old version for Strands and Stale.
+func Removed(keys []string, now ...*Services) *Services {
+	removed := &Services{Pools: map[Target]Pool{}}
+	for _, key := range keys {
+		address, ok := netip.AddrFromSlice([]byte(key))
+		t := Target{Address: address}
+		hasAddress := func(s *Services) bool {
+			_, has := s.Pools[t]
+			return has
+		}
+		if ok && !slices.ContainsFunc(now, hasAddress) {
+			removed.Pools[t] = Pool{}
+		}
+	}
+	return removed
+}
+
 // includes reports whether all has the elements of some, in the same order.
 func includes(all, some []netip.Addr) bool {
 	for _, a := range all {
@@ -62,4 +85,23 @@ func (s *Services) Stale(old *Services, isLocal func(netip.Addr) bool) func(ctfl
 		}
 		return !slices.Contains(p.Backends, to)
 	}
+}
+
+// Stale reports whether the conntrack entry of a UDP flow to a published port disagrees with the task's rules. Such a flow may be older
+// than the rules, or than a change of the target port, the relay or the default route.
+func (t *Task) Stale(f ctflow.Flow) bool {
+	if f.Original.Protocol != unix.IPPROTO_UDP {
+		return false
+	}
+	client, to := f.Original.Src.Addr(), f.Original.Dst
+	address := slices.IndexFunc(t.Addresses, func(own netip.Prefix) bool { return own.Addr() == to.Addr() })
+	port := slices.IndexFunc(t.Ports, func(p Port) bool { return p.Protocol == unix.IPPROTO_UDP && p.Published == to.Port() })
+	if address < 0 || port < 0 {
+		return false
+	}
+	own, p := t.Addresses[address], t.Ports[port]
+	if source, ok := t.defaultSource(own.Addr()); ok && !own.Contains(client) {
+		return f.Reply.Src != netip.AddrPortFrom(source, p.Target)
+	}
+	return f.Reply.Src != netip.AddrPortFrom(own.Addr(), t.TargetOf(p, own.Addr()))
 }

@@ -54,6 +54,16 @@ func (t *Task) TargetOf(p Port, a netip.Addr) uint16 {
 	return p.Target
 }
 
+// defaultSource returns the one of DefaultSources that has the family of an address.
+func (t *Task) defaultSource(family netip.Addr) (_ netip.Addr, ok bool) {
+	for _, a := range t.DefaultSources {
+		if a.Is4() == family.Is4() {
+			return a, true
+		}
+	}
+	return netip.Addr{}, false
+}
+
 // Rules returns the task's table. Tasks of all stacks share the ingress network, so only the published ports are open there.
 func (t *Task) Rules() *nft.Ruleset {
 	s, ingress := &builder{Ruleset: new(nft.Ruleset)}, nft.Device(expr.MetaKeyIIFNAME, t.Device)
@@ -88,13 +98,13 @@ func (t *Task) Rules() *nft.Ruleset {
 	s.setTimeouts(&translate, taskHalfClosed, ingress)
 	for _, own := range t.Addresses {
 		a := own.Addr()
-		source := slices.IndexFunc(t.DefaultSources, func(b netip.Addr) bool { return a.Is4() == b.Is4() })
+		source, hasSource := t.defaultSource(a)
 		for _, p := range t.Ports {
 			match := slices.Concat(nft.OfFamily(a), nft.Protocol(p.Protocol), nft.DestinationPort().Is(nft.U16(p.Published)...))
 			filter.Add("", match, accept)
-			if source >= 0 && p.Protocol == unix.IPPROTO_UDP {
+			if hasSource && p.Protocol == unix.IPPROTO_UDP {
 				translate.Add("", ingress, match, nft.Not(nft.Source(a).Within(own)),
-					nft.LoadPort(p.Target), nft.DNAT(t.DefaultSources[source]))
+					nft.LoadPort(p.Target), nft.DNAT(source))
 			}
 			translate.Add("", ingress, match, nft.LoadPort(t.TargetOf(p, a)), nft.DNAT(a))
 		}

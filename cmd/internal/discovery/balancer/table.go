@@ -16,11 +16,13 @@ const tablePrefix = "overlayd-services-"
 
 // table maintains one table in a container's network namespace.
 type table struct {
-	ns      *link.Namespace
-	nft     *nft.Table
-	flows   *relay.Limit
-	task    *task // nil except on the ingress network
-	applied *spec // nil before the first Apply
+	ns    *link.Namespace
+	nft   *nft.Table
+	flows *relay.Limit
+	task  *task // nil except on the ingress network
+
+	swept *balance.Services // the last version with which the conntrack entries have agreed; nil before the first Apply
+	gap   bool              // the rules may have been missing since then
 }
 
 func (b *Balancer) openTable(key sidecar.Key, ns *link.Namespace) (sidecar.Worker[*spec], error) {
@@ -34,25 +36,30 @@ func (b *Balancer) openTable(key sidecar.Key, ns *link.Namespace) (sidecar.Worke
 func (t *table) Apply(s *spec) error {
 	if s.task != nil {
 		if t.task == nil {
-			t.task = &task{ns: t.ns, nft: t.nft, flows: t.flows, relays: map[balance.Port]*relay.Relay{}}
+			t.task = &task{ns: t.ns, nft: t.nft, flows: t.flows, relays: map[balance.Port]*relay.Relay{}, sweepIsDue: true}
 		}
 		return t.ns.Do(func() error { return t.task.apply(*s.task) })
+	}
+	if t.swept == nil {
+		inherited, err := t.nft.Keys(balance.AddressSets("")...)
+		if err != nil {
+			return err
+		}
+		t.swept = balance.Removed(inherited, &s.Services)
 	}
 	change, err := t.nft.Apply(&s.rules)
 	if err != nil {
 		return err
 	}
-	var old *balance.Services
-	if t.applied != nil {
-		old = &t.applied.Services
-	}
-	if repaired := s == t.applied && change != nft.Unchanged; repaired || s.Strands(old) {
+	repaired := t.nft.Reread() && change != nft.Unchanged
+	t.gap = t.gap || repaired
+	if t.gap || s.Strands(t.swept) {
 		// A container has no published ports, so its own addresses do not count.
-		if err := t.ns.Do(func() error { _, err := ctflow.Delete(s.Stale(old, nil)); return err }); err != nil {
+		if err := t.ns.Do(func() error { _, err := ctflow.Delete(s.Stale(t.swept, nil)); return err }); err != nil {
 			return err
 		}
 	}
-	t.applied = s
+	t.swept, t.gap = &s.Services, false
 	return nil
 }
 

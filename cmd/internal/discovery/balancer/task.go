@@ -31,6 +31,8 @@ type task struct {
 	flows  *relay.Limit
 	relays map[balance.Port]*relay.Relay // by protocol and target port; Published is zero
 	clean  bool                          // the namespace has no routes for replies
+
+	sweepIsDue bool // conntrack entries may be older than the rules
 }
 
 // apply acts in the namespace of the calling thread.
@@ -57,13 +59,11 @@ func (t *task) apply(want balance.Task) error {
 	}
 	problem := t.setRelays(&want, six)
 	change, err := t.nft.Apply(want.Rules())
-	if err == nil && change != nft.Unchanged && six.IsValid() {
-		_, err = ctflow.Delete(func(f ctflow.Flow) bool { // a UDP flow would stay with a former relay, or without one
-			udpToTask := f.Original.Protocol == unix.IPPROTO_UDP && f.Original.Dst.Addr() == six
-			return udpToTask && slices.ContainsFunc(want.Ports, func(p balance.Port) bool {
-				return p.Protocol == unix.IPPROTO_UDP && p.Published == f.Original.Dst.Port() && want.TargetOf(p, six) != f.Reply.Src.Port()
-			})
-		})
+	t.sweepIsDue = t.sweepIsDue || change != nft.Unchanged
+	hasUDP := slices.ContainsFunc(want.Ports, func(p balance.Port) bool { return p.Protocol == unix.IPPROTO_UDP })
+	if err == nil && t.sweepIsDue && hasUDP {
+		_, err = ctflow.Delete(want.Stale)
+		t.sweepIsDue = err != nil
 	}
 	err = cmp.Or(err, routeErr)
 	if err == nil && problem != nil {
