@@ -51,6 +51,8 @@ type Applier struct {
 	pruned bool
 
 	inherited inheritance
+	// inheritedServices are the keys of the previous process's balance.AddressSets, until its rules are replaced.
+	inheritedServices []string
 	// sweepIsDue means that the sweeper must check the flows even if the rules do not change. The previous process may have ended before
 	// its own sweep.
 	sweepIsDue bool
@@ -99,6 +101,7 @@ func (a *Applier) SetRouted(vni uint32, n *Network) error {
 		a.writeRoutes(a.whole()) // the kernel silently deletes the routes of a device that goes down
 		return a.err(p)
 	}
+	a.sweepIsDue = a.sweepIsDue || !a.known[routedPart(vni)]
 	a.routed[vni] = n
 	if n == nil {
 		delete(a.routed, vni)
@@ -123,6 +126,9 @@ func (a *Applier) PruneRouted(keep []uint32) error {
 func (a *Applier) SetServices(services map[uint32]*balance.Services) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if !a.known[servicesPart] {
+		a.inheritedServices = a.table.serviceAddresses()
+	}
 	update(a, servicesPart, &a.spec.Services, services)
 	return a.err(servicesPart)
 }
@@ -291,6 +297,8 @@ func (a *Applier) writeRules(s *Spec) (active bool) {
 	}
 	if a.ruleErrors[servicesPart] == nil {
 		a.flows.updateServices(s.Services, gap)
+		a.flows.removeServices(balance.Removed(a.inheritedServices, slices.Collect(maps.Values(s.Services))...))
+		a.inheritedServices = nil
 	}
 	active = len(want.Chains) > 0
 	if !active { // stop watching

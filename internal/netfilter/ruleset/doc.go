@@ -15,7 +15,8 @@
 //	routes.go    Spec.routes, which returns the routes and routing rules
 //
 // One Applier (applier.go) makes the kernel match. table.go writes each change of the rules in one transaction, routing.go
-// writes the routes, and sweeper.go deletes the conntrack entries that stale.go finds. All of it outlives the process.
+// writes the routes, and sweeper.go deletes the conntrack entries that stale.go and stale_snat.go find. All of it
+// outlives the process.
 //
 // Any goroutine in the network namespace of the process may call an Applier. It has the goroutine "nftables watch" while there are
 // rules, and one for each sweep. Applier.Run starts one that watches the routes. Linux only.

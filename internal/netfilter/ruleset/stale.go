@@ -14,7 +14,8 @@ import (
 )
 
 // The kernel consults NAT rules only for the first packet of a flow, and each further packet renews the conntrack entry. So a UDP flow
-// that keeps its ports would never notice new rules.
+// that keeps its ports would never notice new rules, and neither would a later flow from the same port. An entry must therefore go
+// when the rules would translate its flow differently. Only a TCP connection between two ends that still exist keeps its entry.
 
 // port is a port of the host.
 type port struct {
@@ -34,13 +35,13 @@ func keepsPorts(protocol byte) bool {
 	return protocol == unix.IPPROTO_UDP || protocol == unix.IPPROTO_SCTP
 }
 
-// mappingsOf returns the published ports of networks, except those of TCP.
+// mappingsOf returns the published ports of networks.
 func mappingsOf(networks []Network) map[mapping]bool {
 	out := map[mapping]bool{}
 	for _, n := range networks {
 		for _, p := range n.Published {
 			for _, a := range p.To {
-				if keepsPorts(p.Protocol()) && (!p.Address.IsValid() || p.Address.Is4() == a.Is4()) {
+				if !p.Address.IsValid() || p.Address.Is4() == a.Is4() {
 					out[mapping{port{p.Protocol(), p.Port}, p.Address, netip.AddrPortFrom(a, p.ToPort)}] = true
 				}
 			}
@@ -51,12 +52,14 @@ func mappingsOf(networks []Network) map[mapping]bool {
 
 // changes records the rule changes since the last sweep.
 type changes struct {
-	gap      bool                // rules were missing for some time, or may have been
-	ports    map[port]bool       // published, unpublished or moved
-	gone     map[netip.Addr]bool // addresses of detached containers, which the next container may get
-	released map[netip.Addr]bool // addresses of pods on any host, whose successors must not inherit what network policy has allowed
-	reused   bool                // one of released has a successor
+	gap      bool                    // rules were missing for some time, or may have been
+	ports    map[port]bool           // published, unpublished or moved, except those of TCP
+	gone     map[netip.Addr]bool     // addresses of detached containers, which the next container may get
+	servers  map[netip.AddrPort]bool // the targets of published TCP ports at those addresses
+	released map[netip.Addr]bool     // addresses of pods on any host, whose successors must not inherit what network policy has allowed
+	reused   bool                    // one of released has a successor
 	services map[uint32]*serviceChange
+	snat     map[string][]*Network // by device: earlier versions of a network that masqueraded other flows
 }
 
 // serviceChange has the services of a network, and the versions under which flows may have begun.
@@ -68,18 +71,20 @@ type serviceChange struct {
 // flowChecker finds the conntrack entries whose NAT disagrees with the current rules.
 type flowChecker struct {
 	changes
-	published map[port][]mapping
-	sources   map[netip.AddrPort]uint16 // see sourcePorts
-	balanced  []func(ctflow.Flow) bool  // whether a flow to a service is stale
-	local     prefixes
-	subnets   prefixes // of all networks
-	bridged   prefixes // the subnets to which only these rules have DNAT
-	egress    prefixes // the sources that are masqueraded
-	closed    prefixes // the subnets that outsiders reach only through DNAT
+	published   map[port][]mapping
+	sources     map[netip.AddrPort]uint16    // see sourcePorts
+	balanced    []func(ctflow.Flow) bool     // whether a flow to a service is stale
+	snatChanges map[netip.Prefix]*snatChange // by subnet
+	local       prefixes
+	subnets     prefixes // of all networks
+	bridged     prefixes // the subnets to which only these rules have DNAT
+	egress      prefixes // the sources that are masqueraded
+	closed      prefixes // the subnets that outsiders reach only through DNAT
 }
 
 func newFlowChecker(c changes, networks []Network, local prefixes) *flowChecker {
 	fc := &flowChecker{changes: c, published: map[port][]mapping{}, sources: sourcePorts(networks), local: local}
+	fc.snatChanges = map[netip.Prefix]*snatChange{}
 	for _, change := range c.services {
 		for _, old := range change.before {
 			fc.balanced = append(fc.balanced, change.now.Stale(old, local.contain))
@@ -90,6 +95,7 @@ func newFlowChecker(c changes, networks []Network, local prefixes) *flowChecker 
 	}
 	for _, n := range networks {
 		fc.addNetwork(&n)
+		fc.addSNATChange(&n)
 	}
 	return fc
 }
@@ -122,10 +128,10 @@ func (fc *flowChecker) stale(f ctflow.Flow) bool {
 	if fc.released[from] || fc.released[to] {
 		return true
 	}
-	if keepsPorts(f.Original.Protocol) && (fc.gone[from] || fc.gone[to] || fc.wrongDNAT(f)) {
+	if keepsPorts(f.Original.Protocol) && (fc.gone[from] || fc.gone[to] || fc.wrongDNAT(f) || fc.wrongSNAT(f)) {
 		return true
 	}
-	if fc.wrongSourcePort(f) {
+	if fc.wrongSourcePort(f) || fc.lostServer(f) {
 		return true
 	}
 	return fc.gap && fc.bypassedRules(f)
@@ -148,14 +154,31 @@ func (fc *flowChecker) bypassedRules(f ctflow.Flow) bool {
 	return betweenSubnets || fc.closed.contain(to)
 }
 
-// wrongDNAT reports whether a flow to a host port has a different target than the port's current DNAT rule.
+// wrongDNAT reports whether a flow to a host port that may have changed disagrees with the port's DNAT rule.
 func (fc *flowChecker) wrongDNAT(f ctflow.Flow) bool {
-	dst := f.Original.Dst.Addr()
-	p := port{f.Original.Protocol, f.Original.Dst.Port()}
-	if !fc.gap && !fc.ports[p] || !fc.local.contain(dst) {
+	mayHaveChanged := fc.gap || fc.ports[port{f.Original.Protocol, f.Original.Dst.Port()}]
+	return mayHaveChanged && fc.missesTarget(f)
+}
+
+// lostServer reports whether a TCP entry leads a published port to a container that is gone. It would also lead the client's next SYN
+// from that port there, and so to the next owner of the address. The routing mesh has host ports too, whose entries must stay.
+func (fc *flowChecker) lostServer(f ctflow.Flow) bool {
+	if f.Original.Protocol != unix.IPPROTO_TCP || !f.DNAT() || !fc.bridged.contain(f.Reply.Src.Addr()) {
 		return false
 	}
-	for _, m := range fc.published[p] {
+	// After a gap, only a missing reply shows that the container is gone.
+	isPublished := len(fc.published[port{unix.IPPROTO_TCP, f.Original.Dst.Port()}]) > 0
+	unanswered := fc.gap && isPublished && !f.Replied
+	return (fc.servers[f.Reply.Src] || unanswered) && fc.missesTarget(f)
+}
+
+// missesTarget reports whether a flow to a host port has a different target than the port's current DNAT rule.
+func (fc *flowChecker) missesTarget(f ctflow.Flow) bool {
+	dst := f.Original.Dst.Addr()
+	if !fc.local.contain(dst) {
+		return false
+	}
+	for _, m := range fc.published[port{f.Original.Protocol, f.Original.Dst.Port()}] {
 		if m.to.Addr().Is4() == dst.Is4() && (!m.host.IsValid() || m.host.IsUnspecified() || m.host == dst) {
 			return f.Reply.Src != m.to
 		}
@@ -190,6 +213,14 @@ func (s *prefixes) add(p netip.Prefix) {
 		s.lengths = append(s.lengths, p.Bits())
 	}
 }
+
+func (s *prefixes) addAll(all []netip.Prefix) {
+	for _, p := range all {
+		s.add(p)
+	}
+}
+
+func (s *prefixes) addAddress(a netip.Addr) { s.add(netip.PrefixFrom(a, a.BitLen())) }
 
 // find returns a prefix that contains the address, or the zero Prefix.
 func (s *prefixes) find(a netip.Addr) netip.Prefix {

@@ -73,3 +73,45 @@ func TestSourcePorts(t *testing.T) {
 		}
 	}
 }
+
+// A TCP entry goes only if its container is gone. Port 8080 leads to 10.42.0.2:80, and port 443 is one of the routing mesh.
+func TestStaleTCP(t *testing.T) {
+	var local prefixes
+	local.addAddress(addrs("192.0.2.1")[0])
+	now := []Network{bridgedExample()}
+	gone := func(container string) changes {
+		was := bridgedExample()
+		was.Containers, was.Published[0].To = addrs(container), addrs(container)
+		c := noChanges()
+		c.noteGoneContainers([]Network{was}, nil)
+		return c
+	}
+	restart := changes{gap: true}
+	for name, c := range map[string]struct {
+		changes        changes
+		port           uint16
+		server         string
+		replied, stale bool
+	}{
+		"its container is gone":                 {gone("10.42.0.7"), 8080, "10.42.0.7:80", true, true},
+		"another container is gone":             {gone("10.42.0.8"), 8080, "10.42.0.7:80", true, false},
+		"a successor has the address and port":  {gone("10.42.0.2"), 8080, "10.42.0.2:80", true, false},
+		"a task has the address":                {gone("10.42.0.7"), 443, "10.42.0.7:443", true, false},
+		"established, after a restart":          {restart, 8080, "10.42.0.7:80", true, false},
+		"unanswered, after a restart":           {restart, 8080, "10.42.0.7:80", false, true},
+		"a handshake during a restart":          {restart, 8080, "10.42.0.2:80", false, false},
+		"a handshake with a task, the same":     {restart, 443, "10.42.0.7:443", false, false},
+		"another program's DNAT, unanswered":    {restart, 8080, "172.17.0.2:80", false, false},
+		"a program of the host, unanswered too": {restart, 8080, "192.0.2.1:8080", false, false},
+	} {
+		client, host := netip.MustParseAddrPort("192.0.2.9:1"), netip.AddrPortFrom(addrs("192.0.2.1")[0], c.port)
+		f := ctflow.Flow{
+			Original: ctflow.Tuple{Protocol: unix.IPPROTO_TCP, Src: client, Dst: host},
+			Reply:    ctflow.Tuple{Protocol: unix.IPPROTO_TCP, Src: netip.MustParseAddrPort(c.server), Dst: client},
+			Replied:  c.replied,
+		}
+		if got := newFlowChecker(c.changes, now, local).stale(f); got != c.stale {
+			t.Errorf("%s: stale is %v", name, got)
+		}
+	}
+}

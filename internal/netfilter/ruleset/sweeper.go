@@ -57,8 +57,10 @@ func noChanges() changes {
 	return changes{
 		ports:    map[port]bool{},
 		gone:     map[netip.Addr]bool{},
+		servers:  map[netip.AddrPort]bool{},
 		released: map[netip.Addr]bool{},
 		services: map[uint32]*serviceChange{},
+		snat:     map[string][]*Network{},
 	}
 }
 
@@ -66,7 +68,7 @@ func (c changes) none() bool { return !c.urgent() && len(c.released) == 0 }
 
 // urgent is false for a released address, until it has a new pod.
 func (c changes) urgent() bool {
-	return c.gap || c.reused || len(c.ports)+len(c.gone)+len(c.services) > 0
+	return c.gap || c.reused || len(c.ports)+len(c.gone)+len(c.services)+len(c.snat) > 0
 }
 
 // update records that the rules for networks are installed, and returns without waiting for the sweep. gap means that
@@ -97,6 +99,18 @@ func (s *sweeper) updateServices(services map[uint32]*balance.Services, gap bool
 		}
 	}
 	s.services = services
+	s.start()
+}
+
+// removeServices records that the rules have lost service addresses which only an earlier process knew.
+func (s *sweeper) removeServices(removed *balance.Services) {
+	if len(removed.Pools) == 0 {
+		return
+	}
+	const noNetwork = 0 // a key that stands for no VNI
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.pending.noteServices(noNetwork, removed, new(balance.Services))
 	s.start()
 }
 
@@ -139,6 +153,7 @@ func (c *changes) note(before, after []Network) {
 	c.notePorts(before, after)
 	c.noteNewSubnets(before, after)
 	c.noteGoneContainers(before, after)
+	c.noteSNAT(before, after)
 }
 
 // notePorts records the ports that were published, unpublished or moved.
@@ -146,7 +161,7 @@ func (c *changes) notePorts(before, after []Network) {
 	was, is := mappingsOf(before), mappingsOf(after)
 	for _, all := range []map[mapping]bool{was, is} {
 		for m := range all {
-			if was[m] != is[m] {
+			if keepsPorts(m.protocol) && was[m] != is[m] {
 				c.ports[m.port] = true
 			}
 		}
@@ -168,7 +183,7 @@ func (c *changes) noteNewSubnets(before, after []Network) {
 	}
 }
 
-// noteGoneContainers records the addresses that no container has any more.
+// noteGoneContainers records the addresses that no container has any more, and their published TCP ports.
 func (c *changes) noteGoneContainers(before, after []Network) {
 	containers := map[netip.Addr]bool{}
 	for _, n := range after {
@@ -181,6 +196,14 @@ func (c *changes) noteGoneContainers(before, after []Network) {
 			if !containers[a] {
 				c.gone[a] = true
 			}
+		}
+	}
+	if len(c.gone) == 0 {
+		return
+	}
+	for m := range mappingsOf(before) {
+		if !keepsPorts(m.protocol) && c.gone[m.to.Addr()] {
+			c.servers[m.to] = true
 		}
 	}
 }
@@ -216,7 +239,11 @@ func (s *sweeper) run() {
 		s.mu.Lock()
 		s.pending.gap = true // which covers all ports
 		maps.Copy(s.pending.gone, c.gone)
+		maps.Copy(s.pending.servers, c.servers)
 		maps.Copy(s.pending.released, c.released)
+		for device, before := range c.snat {
+			s.pending.snat[device] = append(before, s.pending.snat[device]...)
+		}
 		for vni, change := range c.services {
 			for _, old := range change.before {
 				s.pending.noteServices(vni, old, cmp.Or(s.services[vni], new(balance.Services)))

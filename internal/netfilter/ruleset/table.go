@@ -11,6 +11,7 @@ import (
 	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/netfilter/balance"
 	"github.com/overlayd/overlayd/internal/netfilter/enforce"
 	"github.com/overlayd/overlayd/internal/netfilter/nft"
 	"github.com/overlayd/overlayd/internal/policy"
@@ -125,6 +126,15 @@ func (t *Table) write(want *nft.Ruleset, include func(part) bool) (changed bool,
 		t.former = slices.DeleteFunc(t.former, replaced)
 	}
 	return change != nft.Unchanged, err
+}
+
+// serviceAddresses returns the keys of the kernel's balance.AddressSets. It ignores errors, which the following write meets too.
+func (t *Table) serviceAddresses() []string {
+	if t.open() != nil {
+		return nil
+	}
+	keys, _ := t.nft.Keys(balance.AddressSets(string(servicesPart))...)
+	return keys
 }
 
 // writeSets reports whether it has written these sets, and all else is as write has left it.
