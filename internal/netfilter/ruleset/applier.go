@@ -291,7 +291,7 @@ func (a *Applier) writeRules(s *Spec) (active bool) {
 		a.repairs++
 	}
 	flowsMayBeStale := changed || gap || !wrote || a.sweepIsDue
-	if flowsMayBeStale && a.ruleErrors[bridgedPart] == nil {
+	if flowsMayBeStale && a.knowsBridged() {
 		a.flows.update(s.Networks, gap)
 		a.sweepIsDue = false
 	}
@@ -306,6 +306,15 @@ func (a *Applier) writeRules(s *Spec) (active bool) {
 		a.wrote = false
 	}
 	return active
+}
+
+// knowsBridged reports whether the Spec has the bridged networks of the kernel's rules. Without them, a sweep would take the flows
+// into those networks for egress that lacks SNAT. SetBridged makes up for the sweeps that wait for it.
+func (a *Applier) knowsBridged() bool {
+	if a.known[bridgedPart] {
+		return a.ruleErrors[bridgedPart] == nil
+	}
+	return !a.table.hasBridged()
 }
 
 // writeEachPart writes each included part in a transaction of its own, and records the errors in a.ruleErrors.

@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"log/slog"
+	"math"
 	"net"
 	"net/netip"
 	"os"
@@ -91,6 +92,7 @@ func newReuseSite(t *testing.T) *reuseSite {
 		{"udp", "", netip.MustParseAddr("10.42.0.254"), serviceAddress, serverPort},
 		{"udp", "", hostUplink, remotePod, serverPort},
 		{"udp", bridged, bridgedContainers[0], lanMachine, serverPort},
+		{"udp", pod, localPod, hostUplink, publishedPort},
 		{"udp", pod, localPod, lanMachine, serverPort},
 		{"udp", pod, localPod, remotePod, serverPort},
 	}
@@ -159,7 +161,11 @@ func (s *reuseSite) ask(p probe, port uint16) (answer string) {
 	}
 	linktest.Must(s.t, c.SetDeadline(time.Now().Add(linktest.Patience)))
 	if p.protocol == "tcp" {
-		defer vanish(<-s.accepted)
+		select {
+		case server := <-s.accepted:
+			defer vanish(server)
+		case <-time.After(linktest.Patience): // Read fails too
+		}
 		defer vanish(c)
 	} else {
 		defer c.Close()
@@ -176,7 +182,8 @@ func (s *reuseSite) ask(p probe, port uint16) (answer string) {
 // reuseHistory is the state of the host in one history.
 type reuseHistory struct {
 	*reuseSite
-	applier *Applier
+	applier   *Applier
+	firstPart int // a new process may set its parts in any order
 
 	attached, aside [2]bool // for each of bridgedContainers
 	publisher       int     // the attached container that has the published port, or -1
@@ -213,9 +220,14 @@ func (h *reuseHistory) apply() {
 		pools := map[balance.Target]balance.Pool{{Address: serviceAddress}: {Backends: replicas, Members: replicas}}
 		services[4096] = &balance.Services{Pools: pools}
 	}
-	linktest.Must(h.t, h.applier.SetBridged([]Network{bridged}, Families{}), h.applier.SetRouted(4097, &routed))
-	linktest.Must(h.t, h.applier.SetServices(services))
-	h.applier.flows.workers.Wait()
+	setRouted := func() error { return h.applier.SetRouted(4097, &routed) }
+	setBridged := func() error { return h.applier.SetBridged([]Network{bridged}, Families{}) }
+	setServices := func() error { return h.applier.SetServices(services) }
+	parts := []func() error{setRouted, setBridged, setServices}
+	for i := range parts {
+		linktest.Must(h.t, parts[(h.firstPart+i)%len(parts)]())
+		h.applier.flows.workers.Wait()
+	}
 }
 
 // restart replaces the Applier, as a new process does.
@@ -228,8 +240,9 @@ func (h *reuseHistory) restart() {
 
 // step makes one change, and applies it.
 func (h *reuseHistory) step(t *rapid.T) {
-	steps := []string{"attach", "detach", "route", "service", "egress", "router", "allow", "reload", "restart"}
+	steps := []string{"attach", "detach", "route", "service", "egress", "router", "allow", "reload", "restart", "idle restart"}
 	i := rapid.IntRange(0, 1).Draw(t, "container")
+	h.firstPart = rapid.IntRange(0, 2).Draw(t, "first part")
 	switch rapid.SampledFrom(steps).Draw(t, "step") {
 	case "attach":
 		if !h.attached[i] && h.publisher < 0 {
@@ -263,8 +276,28 @@ func (h *reuseHistory) step(t *rapid.T) {
 	case "restart": // the cluster changes meanwhile
 		h.restart()
 		h.replica = rapid.IntRange(-1, 1).Draw(t, "replica")
+	case "idle restart":
+		h.restartWithoutLoss(t)
 	}
 	h.apply()
+}
+
+// restartWithoutLoss expects that a restart without a change keeps the entry of each probe.
+func (h *reuseHistory) restartWithoutLoss(t *rapid.T) {
+	entries := func() []ctflow.Flow {
+		flows, err := ctflow.Sample(math.MaxInt)
+		linktest.Must(h.t, err)
+		return slices.DeleteFunc(flows, func(f ctflow.Flow) bool { return f.Original.Src.Port() != reusedPort })
+	}
+	before := entries()
+	h.restart()
+	h.apply()
+	after := entries()
+	for _, f := range before {
+		if !slices.Contains(after, f) {
+			t.Fatalf("the restart has deleted %v", f)
+		}
+	}
 }
 
 // check compares each probe from its usual port with one from a port that has no entry.
@@ -301,6 +334,7 @@ func TestReusedPorts(t *testing.T) {
 		linktest.Must(t, flag.Set("rapid.checks", "8"))
 	}
 	site := newReuseSite(t)
+	linktest.Setting(t, "net/netfilter/nf_conntrack_udp_timeout", "600") // no entry expires by itself
 	rapid.Check(t, func(t *rapid.T) {
 		h := &reuseHistory{reuseSite: site, publisher: -1, replica: -1}
 		h.restart()

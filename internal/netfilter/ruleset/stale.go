@@ -15,7 +15,8 @@ import (
 
 // The kernel consults NAT rules only for the first packet of a flow, and each further packet renews the conntrack entry. So a UDP flow
 // that keeps its ports would never notice new rules, and neither would a later flow from the same port. An entry must therefore go
-// when the rules would translate its flow differently. Only a TCP connection between two ends that still exist keeps its entry.
+// when the rules would translate its flow differently. That would break a TCP connection, so those entries go only if their
+// server is gone, or if they have bypassed the rules.
 
 // port is a port of the host.
 type port struct {
@@ -154,36 +155,44 @@ func (fc *flowChecker) bypassedRules(f ctflow.Flow) bool {
 	return betweenSubnets || fc.closed.contain(to)
 }
 
-// wrongDNAT reports whether a flow to a host port that may have changed disagrees with the port's DNAT rule.
+// wrongDNAT reports whether a flow to a host port has a different target than the port's current DNAT rule.
 func (fc *flowChecker) wrongDNAT(f ctflow.Flow) bool {
 	mayHaveChanged := fc.gap || fc.ports[port{f.Original.Protocol, f.Original.Dst.Port()}]
-	return mayHaveChanged && fc.missesTarget(f)
+	if !mayHaveChanged || !fc.local.contain(f.Original.Dst.Addr()) {
+		return false
+	}
+	if target, published := fc.targetOf(f); published {
+		return f.Reply.Src != target
+	}
+	return f.DNAT() && fc.bridged.contain(f.Reply.Src.Addr()) // keep the DNAT entries of other programs
 }
 
 // lostServer reports whether a TCP entry leads a published port to a container that is gone. It would also lead the client's next SYN
 // from that port there, and so to the next owner of the address. The routing mesh has host ports too, whose entries must stay.
 func (fc *flowChecker) lostServer(f ctflow.Flow) bool {
-	if f.Original.Protocol != unix.IPPROTO_TCP || !f.DNAT() || !fc.bridged.contain(f.Reply.Src.Addr()) {
+	if f.Original.Protocol != unix.IPPROTO_TCP || !f.DNAT() || !fc.local.contain(f.Original.Dst.Addr()) {
 		return false
+	}
+	target, published := fc.targetOf(f)
+	if published && f.Reply.Src == target {
+		return false
+	}
+	if fc.servers[f.Reply.Src] {
+		return true
 	}
 	// After a gap, only a missing reply shows that the container is gone.
-	isPublished := len(fc.published[port{unix.IPPROTO_TCP, f.Original.Dst.Port()}]) > 0
-	unanswered := fc.gap && isPublished && !f.Replied
-	return (fc.servers[f.Reply.Src] || unanswered) && fc.missesTarget(f)
+	return fc.gap && published && !f.Replied && fc.bridged.contain(f.Reply.Src.Addr())
 }
 
-// missesTarget reports whether a flow to a host port has a different target than the port's current DNAT rule.
-func (fc *flowChecker) missesTarget(f ctflow.Flow) bool {
+// targetOf returns the target of the current DNAT rule for a flow to an address of the host.
+func (fc *flowChecker) targetOf(f ctflow.Flow) (_ netip.AddrPort, published bool) {
 	dst := f.Original.Dst.Addr()
-	if !fc.local.contain(dst) {
-		return false
-	}
 	for _, m := range fc.published[port{f.Original.Protocol, f.Original.Dst.Port()}] {
 		if m.to.Addr().Is4() == dst.Is4() && (!m.host.IsValid() || m.host.IsUnspecified() || m.host == dst) {
-			return f.Reply.Src != m.to
+			return m.to, true
 		}
 	}
-	return f.DNAT() && fc.bridged.contain(f.Reply.Src.Addr()) // keep the DNAT entries of other programs
+	return netip.AddrPort{}, false
 }
 
 // wrongSourcePort reports whether a container's UDP egress began before its port was published, or holds a port that it has lost.

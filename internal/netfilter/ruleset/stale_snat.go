@@ -8,7 +8,8 @@ import (
 )
 
 // Other programs masquerade too, so an entry alone does not show whether its SNAT is stale. It is if two versions of a network's
-// rules disagree about its flow, and the entry does not follow the newer one.
+// rules disagree about its flow, and the entry does not follow the newer one. If overlayd stops masquerading a flow that
+// another program masquerades too, the entry goes once without need.
 
 // snatRules says which flows a version of a network masquerades. It mirrors masqueradeEgress, masqueradeIngress and masqueradeRouted.
 // The zero value stands for missing rules.

@@ -94,6 +94,7 @@ func TestStaleTCP(t *testing.T) {
 		replied, stale bool
 	}{
 		"its container is gone":                 {gone("10.42.0.7"), 8080, "10.42.0.7:80", true, true},
+		"its network is gone too":               {gone("10.43.0.7"), 8080, "10.43.0.7:80", true, true},
 		"another container is gone":             {gone("10.42.0.8"), 8080, "10.42.0.7:80", true, false},
 		"a successor has the address and port":  {gone("10.42.0.2"), 8080, "10.42.0.2:80", true, false},
 		"a task has the address":                {gone("10.42.0.7"), 443, "10.42.0.7:443", true, false},

@@ -137,6 +137,15 @@ func (t *Table) serviceAddresses() []string {
 	return keys
 }
 
+// hasBridged is HasBridged without a new connection. It reports true if it cannot tell.
+func (t *Table) hasBridged() bool {
+	if t.nft == nil {
+		return true
+	}
+	chains, err := t.nft.Chains()
+	return err != nil || slices.Contains(chains, forwardChain)
+}
+
 // writeSets reports whether it has written these sets, and all else is as write has left it.
 func (t *Table) writeSets(sets []nft.Set) bool { return t.nft != nil && t.nft.ApplySets(sets) }
 
