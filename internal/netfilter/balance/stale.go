@@ -33,9 +33,9 @@ func AddressSets(prefix string) []string {
 	return []string{prefix + addressSelectors[0] + targetsSuffix, prefix + addressSelectors[1] + targetsSuffix}
 }
 
-// Removed returns the service addresses that the rules of an earlier process have, and that none of now has. keys are those of
-// its AddressSets. The result serves as the old version for Strands and Stale.
-func Removed(keys []string, now ...*Services) *Services {
+// Removed returns the service addresses of an earlier process that the current rules lack. keys are those of its
+// AddressSets. The result serves as the old version for Strands and Stale.
+func Removed(keys []string, current ...*Services) *Services {
 	removed := &Services{Pools: map[Target]Pool{}}
 	for _, key := range keys {
 		address, ok := netip.AddrFromSlice([]byte(key))
@@ -44,7 +44,7 @@ func Removed(keys []string, now ...*Services) *Services {
 			_, has := s.Pools[t]
 			return has
 		}
-		if ok && !slices.ContainsFunc(now, hasAddress) {
+		if ok && !slices.ContainsFunc(current, hasAddress) {
 			removed.Pools[t] = Pool{}
 		}
 	}

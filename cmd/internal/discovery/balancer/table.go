@@ -21,8 +21,9 @@ type table struct {
 	flows *relay.Limit
 	task  *task // nil except on the ingress network
 
-	swept *balance.Services // the last version with which the conntrack entries have agreed; nil before the first Apply
-	gap   bool              // the rules may have been missing since then
+	swept     *balance.Services // the last version with which the conntrack entries have agreed; nil if there is none
+	inherited []string          // the keys of the previous process's balance.AddressSets, while swept is nil
+	gap       bool              // the rules may have been missing since the last sweep
 }
 
 func (b *Balancer) openTable(key sidecar.Key, ns *link.Namespace) (sidecar.Worker[*spec], error) {
@@ -40,12 +41,9 @@ func (t *table) Apply(s *spec) error {
 		}
 		return t.ns.Do(func() error { return t.task.apply(*s.task) })
 	}
-	if t.swept == nil {
-		inherited, err := t.nft.Keys(balance.AddressSets("")...)
-		if err != nil {
-			return err
-		}
-		t.swept = balance.Removed(inherited, &s.Services)
+	old, err := t.previous(s)
+	if err != nil {
+		return err
 	}
 	change, err := t.nft.Apply(&s.rules)
 	if err != nil {
@@ -53,14 +51,25 @@ func (t *table) Apply(s *spec) error {
 	}
 	repaired := t.nft.Reread() && change != nft.Unchanged
 	t.gap = t.gap || repaired
-	if t.gap || s.Strands(t.swept) {
+	if t.gap || s.Strands(old) {
 		// A container has no published ports, so its own addresses do not count.
-		if err := t.ns.Do(func() error { _, err := ctflow.Delete(s.Stale(t.swept, nil)); return err }); err != nil {
+		if err := t.ns.Do(func() error { _, err := ctflow.Delete(s.Stale(old, nil)); return err }); err != nil {
 			return err
 		}
 	}
-	t.swept, t.gap = &s.Services, false
+	t.swept, t.inherited, t.gap = &s.Services, nil, false
 	return nil
+}
+
+// previous returns the services under which the container's flows may have begun. Call it before s replaces the rules.
+func (t *table) previous(s *spec) (old *balance.Services, err error) {
+	if t.swept != nil {
+		return t.swept, nil
+	}
+	if t.inherited == nil {
+		t.inherited, err = t.nft.Keys(balance.AddressSets("")...)
+	}
+	return balance.Removed(t.inherited, &s.Services), err
 }
 
 func (t *table) Close(remove bool) {
