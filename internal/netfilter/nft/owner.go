@@ -51,8 +51,8 @@ func (t *Table) SyscallConn() (syscall.RawConn, error) { return t.conn.raw, nil 
 func (t *Table) Inherit(socket int) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	// The library accepts no socket of its caller, so the inherited one takes the place of its own. The runtime does not poll that
-	// one. No read needs to wait, because the kernel queues its answers within the system call of the request.
+	// The library accepts no socket of its caller, so the inherited one takes the place of its own. The runtime does not poll the
+	// inherited socket. No read needs to wait, because the kernel queues its answers within the request's system call.
 	err := unix.SetNonblock(socket, true)
 	if err == nil {
 		closed := t.conn.raw.Control(func(fd uintptr) { err = unix.Dup3(socket, int(fd), unix.O_CLOEXEC) })

@@ -14,8 +14,8 @@ import (
 
 // Two servers share the embedded address. A query goes to the front only while the table exists and the query lacks frontMark.
 // Conntrack knows neither fact, so a UDP entry for one server would also capture the next query from that port for the other.
-// The redirected queries therefore have a conntrack zone, which ends with the table. TCP needs none: a SYN replaces the entry of a
-// closed connection.
+// The redirected queries therefore have a conntrack zone, in which no other query is looked up. TCP needs none: a SYN replaces the
+// entry of a closed connection.
 
 const (
 	frontTable = "overlayd-dns"

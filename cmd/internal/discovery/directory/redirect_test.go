@@ -185,6 +185,9 @@ func (c *container) check(history []string) {
 	}
 	for _, protocol := range []string{"udp", "tcp"} {
 		for range 16 {
+			if want == byFront {
+				c.front.lease.renew() // a busy machine may have delayed the last renewal
+			}
 			if got := c.ask(net.Dial(protocol, embedded.String())); got != want {
 				c.t.Fatalf("after %q, a client's %s query ends with %q, want %q", history, protocol, got, want)
 			}
