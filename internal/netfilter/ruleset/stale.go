@@ -129,7 +129,8 @@ func (fc *flowChecker) stale(f ctflow.Flow) bool {
 	if fc.released[from] || fc.released[to] {
 		return true
 	}
-	if keepsPorts(f.Original.Protocol) && (fc.gone[from] || fc.gone[to] || fc.wrongDNAT(f) || fc.wrongSNAT(f)) {
+	lostContainer := fc.gone[from] || fc.gone[to]
+	if keepsPorts(f.Original.Protocol) && (lostContainer || fc.wrongDNAT(f) || fc.wrongSNAT(f)) {
 		return true
 	}
 	if fc.wrongSourcePort(f) || fc.lostServer(f) {
