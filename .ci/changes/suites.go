@@ -43,6 +43,9 @@ var suites = []suite{
 	{target: "e2e", packages: "./bench/internal/combination", folders: []string{
 		"cmd/internal/agent", "cmd/internal/cni", "cmd/internal/discovery", "cmd/internal/docker", "internal/netfilter",
 	}},
+	{target: "e2e", packages: "./bench/internal/compose", folders: []string{
+		"cmd/internal/agent", "cmd/internal/discovery", "cmd/internal/docker", "vtep/hostnet",
+	}},
 	{target: "e2e", packages: "./bench/internal/course", folders: []string{"cmd/internal/learn", "internal/lab"}},
 	{target: "e2e", packages: "./bench/internal/diagnosis", folders: []string{
 		"cmd/internal/diagnosis", "cmd/internal/doctor", "internal/diagnosis", "internal/netfilter/firewall",
