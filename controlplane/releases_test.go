@@ -261,6 +261,36 @@ func TestNATVersionOnDirectoriesOfARelease(t *testing.T) {
 	})
 }
 
+// The directories of 0.6.0 take a network in bridge mode, which needs cluster version 8, and keep it across a restart.
+//
+//test:foreground
+func TestBridgeModeOnDirectoriesOfARelease(t *testing.T) {
+	r := releases["9778c8dd"]
+	a := r.unpack(t, "manager")
+	a.run()
+	a.until("the manager to lead", func() error { return a.Fresh(a.ctx()) })
+	// The worker has no way to this manager, and a node that does not answer holds the version back.
+	for _, n := range a.Tables().Nodes() {
+		if n.Id != a.id() {
+			a.propose(&statev1.Command{Kind: &statev1.Command_RemoveNode{RemoveNode: &statev1.RemoveNode{Id: n.Id, Force: true}}})
+		}
+	}
+	before := a.content()
+	create := network("shop", 43)
+	create.GetCreateNetwork().Docker = &statev1.DockerNetwork{Id: "abc", Name: "shop_default", BridgeMode: true}
+	a.propose(create)
+	a.halt()
+	a.open()
+	if shop := a.Tables().NetworkByName("shop"); !shop.GetDocker().GetBridgeMode() || a.Tables().Rules() != 8 {
+		t.Errorf("version %d has the network %v", a.Tables().Rules(), shop)
+	}
+	for line := range strings.Lines(before) {
+		if !strings.Contains(a.content(), strings.TrimSpace(line)) {
+			t.Errorf("%q is lost", line)
+		}
+	}
+}
+
 //test:foreground
 func TestBackupsOfReleases(t *testing.T) {
 	for commit, r := range releases {

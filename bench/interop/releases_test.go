@@ -251,7 +251,7 @@ func (s script) fourth() {
 	h1.sh("policy rm blue db")
 	h1.sh("node update n1 --underlay any")
 	h1.sh("events --since 1h -o json")
-	s.shows(h1, "cluster finish-upgrade", "The cluster is at version 7.")
+	s.shows(h1, "cluster finish-upgrade", "The cluster is at version 8.")
 	s.clear("blue", false)
 }
 

@@ -23,13 +23,17 @@ func parseDocker(m *statev1.DockerNetwork) (*statev1.DockerNetwork, *refusal) {
 	if size := proto.Size(m); size > maxDockerSize {
 		return nil, invalid("labels", "the labels and options have %d bytes: give at most %d", size, maxDockerSize)
 	}
+	if m.BridgeMode && m.Swarm != "" {
+		return nil, invalid("bridge_mode", "a Swarm may assign the addresses that the hosts would need: leave it out")
+	}
 	return &statev1.DockerNetwork{
-		Id:       m.Id,
-		Name:     m.Name,
-		Swarm:    m.Swarm,
-		Labels:   slices.Clone(m.Labels),
-		Options:  slices.Clone(m.Options),
-		Gateways: slices.Clone(m.Gateways),
+		Id:         m.Id,
+		Name:       m.Name,
+		Swarm:      m.Swarm,
+		Labels:     slices.Clone(m.Labels),
+		Options:    slices.Clone(m.Options),
+		Gateways:   slices.Clone(m.Gateways),
+		BridgeMode: m.BridgeMode,
 	}, cmp.Or(checkDockerName("id", m.Id), checkDockerName("name", m.Name), checkDockerName("swarm", m.Swarm))
 }
 
@@ -37,7 +41,15 @@ func (f form) docker(m *statev1.DockerNetwork) form {
 	if m == nil {
 		return f
 	}
-	return f.text("docker").text(m.Id).text(m.Name).text(m.Swarm).texts(m.Labels).texts(m.Options).texts(m.Gateways)
+	return f.text("docker").text(m.Id).text(m.Name).text(m.Swarm).texts(m.Labels).texts(m.Options).texts(m.Gateways).
+		later("bridge mode", yes(m.BridgeMode))
+}
+
+func checkBridgeMode(m *statev1.Network) *refusal {
+	if m.Docker.GetBridgeMode() && m.ServiceAddresses {
+		return invalid("service_addresses", "names resolve to containers in bridge mode: leave it out")
+	}
+	return nil
 }
 
 func assignedBySwarm(n *network) *refusal {

@@ -119,9 +119,10 @@ func (c *command) allocateIPs(e *endpoint, n *network) *refusal {
 	return nil
 }
 
-// checkGatewayInterface rejects a node's second gateway interface on a network, and any on an internal network.
+// checkGatewayInterface rejects a node's second gateway interface on a network, and any on an internal network. In bridge mode
+// the interface does not route, so an internal network has it too.
 func (c *command) checkGatewayInterface(e *endpoint, n *network) *refusal {
-	if !n.msg.WayOut {
+	if !n.msg.WayOut && !n.msg.Docker.GetBridgeMode() {
 		return refuse(statev1.Error_KIND_REFUSED, "host",
 			"network %s is internal: enable egress with `overlayctl network update %s --internal=false`", n.msg.Name, n.msg.Name)
 	}

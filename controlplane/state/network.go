@@ -88,7 +88,7 @@ func parseNetwork(m *statev1.Network) (*network, *refusal) {
 		return nil, bad
 	}
 	docker, bad := parseDocker(m.Docker)
-	if bad := cmp.Or(bad.under("docker"), checkIngress(m, subnets)); bad != nil {
+	if bad := cmp.Or(bad.under("docker"), checkIngress(m, subnets), checkBridgeMode(m)); bad != nil {
 		return nil, bad
 	}
 	n := &network{id: id, subnets: subnets, msg: &statev1.Network{

@@ -76,7 +76,8 @@ func (c *command) updateNetwork(k *statev1.UpdateNetwork) *refusal {
 	if k.ServiceAddresses != nil {
 		m.ServiceAddresses = *k.ServiceAddresses
 	}
-	if m.Docker != nil && (m.WayOut != seg.net.msg.WayOut || !m.ServiceAddresses) {
+	needsServices := !m.Docker.GetBridgeMode()
+	if m.Docker != nil && (m.WayOut != seg.net.msg.WayOut || m.ServiceAddresses != needsServices) {
 		return refuse(statev1.Error_KIND_REFUSED, "",
 			"Docker created network %s, so this setting cannot change: remove the network in Docker, and create it again", m.Name)
 	}

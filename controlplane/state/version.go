@@ -10,7 +10,7 @@ import (
 )
 
 // RulesVersion is the highest cluster version that this code supports. Tables.Rules returns the active one.
-const RulesVersion = 7
+const RulesVersion = 8
 
 // firstVersion is the version of the first release, and of nodes that report none.
 const firstVersion = 1

@@ -408,10 +408,12 @@ type DockerNetwork struct {
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Name  string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// ID of the Swarm, which assigns all addresses. "" = a single engine, which assigns the lower half of each subnet.
-	Swarm         string   `protobuf:"bytes,3,opt,name=swarm,proto3" json:"swarm,omitempty"`
-	Labels        []string `protobuf:"bytes,4,rep,name=labels,proto3" json:"labels,omitempty"`     // KEY=VALUE; Compose compares them on each engine
-	Options       []string `protobuf:"bytes,5,rep,name=options,proto3" json:"options,omitempty"`   // KEY=VALUE, like labels
-	Gateways      []string `protobuf:"bytes,6,rep,name=gateways,proto3" json:"gateways,omitempty"` // reserved by Docker; nothing answers there
+	Swarm    string   `protobuf:"bytes,3,opt,name=swarm,proto3" json:"swarm,omitempty"`
+	Labels   []string `protobuf:"bytes,4,rep,name=labels,proto3" json:"labels,omitempty"`     // KEY=VALUE; Compose compares them on each engine
+	Options  []string `protobuf:"bytes,5,rep,name=options,proto3" json:"options,omitempty"`   // KEY=VALUE, like labels
+	Gateways []string `protobuf:"bytes,6,rep,name=gateways,proto3" json:"gateways,omitempty"` // reserved by Docker; nothing answers there
+	// The network behaves like Docker's bridge: it has no service addresses, and hosts have gateway interfaces even if it is internal.
+	BridgeMode    bool `protobuf:"varint,7,opt,name=bridge_mode,json=bridgeMode,proto3" json:"bridge_mode,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -486,6 +488,13 @@ func (x *DockerNetwork) GetGateways() []string {
 		return x.Gateways
 	}
 	return nil
+}
+
+func (x *DockerNetwork) GetBridgeMode() bool {
+	if x != nil {
+		return x.BridgeMode
+	}
+	return false
 }
 
 // Node is one host that runs overlayd.
@@ -4105,14 +4114,16 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"\tencrypted\x18\x0f \x01(\bB\x04\x88\xb5\x18\x03R\tencrypted\x121\n" +
 	"\x11service_addresses\x18\x10 \x01(\bB\x04\x88\xb5\x18\x04R\x10serviceAddresses\x12>\n" +
 	"\x06docker\x18\x11 \x01(\v2 .overlayd.state.v1.DockerNetworkB\x04\x88\xb5\x18\x04R\x06docker\x12\x1e\n" +
-	"\aingress\x18\x12 \x01(\bB\x04\x88\xb5\x18\x04R\aingress\"\x97\x01\n" +
+	"\aingress\x18\x12 \x01(\bB\x04\x88\xb5\x18\x04R\aingress\"\xbe\x01\n" +
 	"\rDockerNetwork\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
 	"\x05swarm\x18\x03 \x01(\tR\x05swarm\x12\x16\n" +
 	"\x06labels\x18\x04 \x03(\tR\x06labels\x12\x18\n" +
 	"\aoptions\x18\x05 \x03(\tR\aoptions\x12\x1a\n" +
-	"\bgateways\x18\x06 \x03(\tR\bgateways\"\xe1\x03\n" +
+	"\bgateways\x18\x06 \x03(\tR\bgateways\x12%\n" +
+	"\vbridge_mode\x18\a \x01(\bB\x04\x88\xb5\x18\bR\n" +
+	"bridgeMode\"\xe1\x03\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12+\n" +
