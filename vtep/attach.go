@@ -207,7 +207,7 @@ func (j *job) attachMode(id string) sandbox.Mode {
 func interfaceSpec(n *network, a *Attachment, unreachable []netip.Addr) sandbox.Spec {
 	s := sandbox.Spec{
 		ID: a.ID, Name: a.Name, NetNS: a.NetNS, Interface: a.Interface, MAC: a.MAC, Addresses: a.Addresses, Gateways: a.Gateways,
-		Permit: a.Permit, Handover: a.Handover, Router: a.Router,
+		Permit: a.Permit, Handover: a.Handover, Router: a.Router, HostOnly: a.HostOnly,
 	}
 	if a.Router {
 		s.NetNS, s.Interface = hostNetNS, gatewayDevice(n.cfg.VNI)
@@ -258,7 +258,7 @@ func (at *attacher) connect(n *network, spec sandbox.Spec, mode sandbox.Mode) (c
 		if err := checkShadowing(spec.Addresses, spec.Interface); err != nil {
 			return false, err
 		}
-		if err := at.egress.Route(spec.Addresses); err != nil {
+		if err := at.egress.Route(spec.Addresses, spec.HostOnly); err != nil {
 			return false, &HostError{"router", err}
 		}
 	}
@@ -312,7 +312,7 @@ func (at *attacher) setEgress(j *job, a *Attachment, r *AttachmentResult) {
 
 func egressOf(c *Network, a *Attachment, addresses []netip.Prefix, aside []netip.Addr) egress.Endpoint {
 	if a.Router {
-		return egress.Endpoint{ID: a.ID, Addresses: addresses, Device: gatewayDevice(c.VNI), Metadata: a.Metadata}
+		return egress.Endpoint{ID: a.ID, Addresses: addresses, Device: gatewayDevice(c.VNI), Metadata: a.Metadata, HostOnly: a.HostOnly}
 	}
 	return egress.Endpoint{
 		ID: a.ID, Name: a.Name, Network: c.Name, Addresses: addresses, Aside: aside, Ports: a.Published, PortsHeld: a.PortsHeld,

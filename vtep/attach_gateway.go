@@ -14,7 +14,7 @@ func (at *attacher) attachGateways(jobs []*job) {
 	announced := map[*job]string{} // the IDs of the new ones
 	for _, j := range jobs {
 		a := newGateway(j)
-		if a == nil || at.egress.Route(a.Addresses) != nil {
+		if a == nil || at.egress.Route(a.Addresses, a.HostOnly) != nil {
 			continue // connect reports the error
 		}
 		_, _ = at.egress.Set(j.n.cfg.VNI, egressOf(&j.n.cfg, a, slices.Clone(a.Addresses), nil), true) // it has no ports to refuse

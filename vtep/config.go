@@ -121,6 +121,7 @@ type Attachment struct {
 	// NetNS and Interface are implied, and Gateways is empty.
 	Router   bool
 	Metadata bool // with Router: containers may reach the cloud metadata service, which sees them as the host
+	HostOnly bool // with Router: the interface serves only the host's own connections, and the host routes nothing
 	// Published lists the container's published ports. A port in use is skipped and reported in Attached.Problem.
 	Published []Published
 	// PortsHeld means that the container runtime binds the published ports itself, as Podman does. The VTEP then does

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/internal/kernel/nldump"
 	"github.com/overlayd/overlayd/internal/kernel/sysctl"
@@ -58,13 +59,23 @@ func Routers() ([]string, error) {
 
 // ShadowedRoute describes a route that conflicts with subnet p on dev, or returns "". An overlapping route conflicts if
 // it is on-link or at least as specific as p. A less specific route via a router, such as a site aggregate, does not
-// conflict, because the longest prefix wins.
+// conflict, because the longest prefix wins. Neither does the route with which overlayd reserves the subnet. A dev that ends in * is a
+// prefix.
 func ShadowedRoute(p netip.Prefix, dev string) string {
 	return overlapping(p, func(r *netlink.Route, q netip.Prefix) bool {
 		if q.Bits() < p.Bits() && r.Gw != nil {
 			return false
 		}
+		if r.Type == unix.RTN_UNREACHABLE && r.Protocol == routeProtocol {
+			return false
+		}
 		l, err := netlink.LinkByIndex(r.LinkIndex)
-		return err != nil || l.Attrs().Name != dev
+		if err != nil {
+			return true
+		}
+		if prefix, isPrefix := strings.CutSuffix(dev, "*"); isPrefix {
+			return !strings.HasPrefix(l.Attrs().Name, prefix)
+		}
+		return l.Attrs().Name != dev
 	})
 }

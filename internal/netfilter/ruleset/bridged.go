@@ -30,7 +30,12 @@ func dispatch(key expr.MetaKey, name string) []expr.Any {
 func (b *builder) bridged(networks []*Network, noTransit Families, sourcePorts map[netip.AddrPort]uint16) {
 	var subnets []netip.Prefix
 	var publishing []string // chains
+	var hostOnly []string   // devices
 	for _, n := range networks {
+		if n.HostOnly {
+			hostOnly = append(hostOnly, n.Device)
+			continue
+		}
 		subnets = append(subnets, n.Subnets...)
 		if len(n.Published) > 0 {
 			publishing = append(publishing, n.name("ports"))
@@ -44,7 +49,7 @@ func (b *builder) bridged(networks []*Network, noTransit Families, sourcePorts m
 	})
 	b.nat("from_host", nftables.ChainHookOutput, nftables.ChainPriorityNATDest, nil, findPort)
 	b.closeLoopback()
-	b.filterForwarded(noTransit)
+	b.filterForwarded(noTransit, hostOnly)
 	b.nat("addresses", nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource, nil, func(r *nft.Rules) {
 		r.Add("to a network", dispatch(expr.MetaKeyOIFNAME, intoNetwork))
 	})
@@ -114,10 +119,10 @@ func (b *builder) closeLoopback() {
 //
 // Most packets leave it early. Not every established connection may: one to another network or to the metadata service can be older than
 // the rule that forbids it.
-func (b *builder) filterForwarded(noTransit Families) {
+func (b *builder) filterForwarded(noTransit Families, hostOnly []string) {
 	const synChain = "clamp_mss"
 	closesTransit := noTransit != Families{}
-	cloudDNS := b.allowCloudDNS("cloud_dns")
+	cloudDNS := b.allowCloudDNS("cloud_dns", hostOnly...)
 	b.filter(forwardChain, nftables.ChainHookForward, nftables.ChainPriorityFilter, closesTransit, func(r *nft.Rules) {
 		r.Add("SYN", nft.CheapSYN(), nft.Jump(synChain))
 		r.Add("established, and not from a container", nft.Not(from(anyGateway)), established, accept)

@@ -48,7 +48,7 @@ func (b *builder) network(n *Network) {
 	for _, reason := range networkReasons {
 		b.counter(n.name(reason))
 	}
-	b.chain(n.name("from"), []bool{n.Metadata, n.masquerades()}, n.filterEgress)
+	b.chain(n.name("from"), []bool{n.Metadata, n.masquerades(), n.HostOnly}, n.filterEgress)
 	b.chain(n.name("to"), []any{n.isOpen(), n.allowed()}, n.filterIngress)
 }
 
@@ -69,6 +69,10 @@ func (n *Network) allowed() []netip.Prefix {
 func (n *Network) filterEgress(r *nft.Rules) {
 	for _, f := range []address{nft.Destination, nft.Source} {
 		r.Add(loopbackComment, within(f, localnet), n.countAndDrop(loopbackClosed))
+	}
+	if n.HostOnly {
+		r.Add("this host does not route for the network", n.countAndDrop(otherNetwork))
+		return
 	}
 	// Such packets skip NAT. They would also pass the rules below: a test of ct status or ct direction never matches them.
 	if n.masquerades() {
@@ -113,9 +117,12 @@ func admitSYN(r *nft.Rules, p part, direction string, match []expr.Any) {
 }
 
 // allowCloudDNS adds a chain that accepts DNS queries for the resolver of a cloud, and returns a rule that jumps there. The rule must
-// precede the chain "from", because that resolver shares its address with the metadata service.
-func (b *builder) allowCloudDNS(name string) (jump []expr.Any) {
-	b.chain(name, nil, func(r *nft.Rules) {
+// precede the chain "from", because that resolver shares its address with the metadata service. It leaves out the devices in except.
+func (b *builder) allowCloudDNS(name string, except ...string) (jump []expr.Any) {
+	b.chain(name, except, func(r *nft.Rules) {
+		for _, device := range except {
+			r.Add("this host does not route for the network", from(device), []expr.Any{&expr.Verdict{Kind: expr.VerdictReturn}})
+		}
 		for _, p := range metadata {
 			for _, protocol := range []byte{unix.IPPROTO_UDP, unix.IPPROTO_TCP} {
 				r.Add("allow DNS to the cloud resolver", within(nft.Destination, p), nft.Protocol(protocol), nft.Not(untracked), accept)

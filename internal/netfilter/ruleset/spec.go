@@ -41,8 +41,9 @@ type Network struct {
 	Containers []netip.Addr // addresses of the containers of this host
 	Metadata   bool         // containers may use the metadata service of a cloud
 
-	// Routed is nil on a bridged network, where all containers are behind Device. Only that kind has the other two fields.
+	// Routed is nil on a bridged network, where all containers are behind Device. Only that kind has the other fields.
 	Routed    *Routed
+	HostOnly  bool         // Device serves the host's own connections, and the host routes nothing for the containers
 	Aside     []netip.Addr // subset of Containers whose default route bypasses Device
 	Published []Published
 }

@@ -27,6 +27,7 @@ type Endpoint struct {
 
 	Device   string // of a gateway interface; "" for a container
 	Metadata bool   // see ruleset.Network.Metadata
+	HostOnly bool   // see ruleset.Network.HostOnly
 }
 
 func (p *Endpoint) equal(o *Endpoint) bool {
@@ -34,6 +35,7 @@ func (p *Endpoint) equal(o *Endpoint) bool {
 		p.PortsHeld == o.PortsHeld &&
 		p.Device == o.Device &&
 		p.Metadata == o.Metadata &&
+		p.HostOnly == o.HostOnly &&
 		slices.Equal(p.Addresses, o.Addresses) &&
 		slices.Equal(p.Aside, o.Aside) &&
 		slices.Equal(p.Ports, o.Ports)
@@ -215,7 +217,7 @@ func (n *network) describe() *ruleset.Network {
 			own[i] = a.Addr()
 		}
 		if p.Device != "" {
-			out.Device, out.Host, out.Metadata = p.Device, own, p.Metadata
+			out.Device, out.Host, out.Metadata, out.HostOnly = p.Device, own, p.Metadata, p.HostOnly
 			for _, a := range p.Addresses {
 				out.Subnets = append(out.Subnets, a.Masked())
 			}
@@ -227,6 +229,9 @@ func (n *network) describe() *ruleset.Network {
 				UDP: q.UDP, SCTP: q.SCTP, Address: q.Address, Port: q.Port, To: own, ToPort: q.ToPort,
 			})
 		}
+	}
+	if out.HostOnly { // its rules do not depend on the containers, so starting one costs no transaction
+		out.Containers, out.Aside, out.Published = nil, nil, nil
 	}
 	slices.SortFunc(out.Containers, netip.Addr.Compare)
 	slices.SortFunc(out.Aside, netip.Addr.Compare)

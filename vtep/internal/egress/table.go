@@ -98,14 +98,15 @@ func (e *Egress) write() (repaired int, err error) {
 		e.health.Set(cannotWrite, "", err)
 	}()
 	networks := e.desired()
-	if len(networks) == 0 { // before removing the rules that block transit traffic
+	routed := slices.DeleteFunc(slices.Clone(networks), func(n ruleset.Network) bool { return n.HostOnly })
+	if len(routed) == 0 { // before removing the rules that block transit traffic
 		if err := link.ReturnForwarding(); err != nil {
 			return 0, err
 		}
 	}
 	for _, six := range []bool{false, true} {
 		family := func(a netip.Addr) bool { return a.Is6() == six }
-		if !slices.ContainsFunc(networks, func(n ruleset.Network) bool { return slices.ContainsFunc(n.Host, family) }) {
+		if !slices.ContainsFunc(routed, func(n ruleset.Network) bool { return slices.ContainsFunc(n.Host, family) }) {
 			continue
 		}
 		changed, serr := link.BorrowForwarding(six) // reloading sysctl.conf may have turned it off
@@ -175,10 +176,13 @@ func (e *Egress) needsRepair() bool {
 	return ownerChanged || e.rules.BridgedFailed()
 }
 
-// Route turns on IP forwarding for a new gateway interface. If none follows, the next Write turns it off again.
-func (e *Egress) Route(addresses []netip.Prefix) error {
+// Route turns on IP forwarding for a new gateway interface, unless that is host-only. If none follows, the next Write turns it off again.
+func (e *Egress) Route(addresses []netip.Prefix, hostOnly bool) error {
 	if e.table.disabled {
 		return errors.New("a transient VTEP does not route for its containers: leave out the gateway interface")
+	}
+	if hostOnly {
+		return nil
 	}
 	e.dirty.Store(true)
 	for _, p := range addresses {

@@ -23,7 +23,7 @@ type Spec struct {
 	Addresses                  []netip.Prefix
 	Gateways                   []netip.Addr
 	Permit                     addr.Permit
-	Handover, Router           bool
+	Handover, Router, HostOnly bool
 }
 
 // equal ignores Interface, which counts only when the interface is created.
@@ -33,6 +33,7 @@ func (s *Spec) equal(o *Spec) bool {
 		s.MAC == o.MAC &&
 		s.Handover == o.Handover &&
 		s.Router == o.Router &&
+		s.HostOnly == o.HostOnly &&
 		slices.Equal(s.Addresses, o.Addresses) &&
 		slices.Equal(s.Gateways, o.Gateways) &&
 		s.Permit.Equal(o.Permit)
