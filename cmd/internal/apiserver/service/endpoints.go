@@ -168,7 +168,7 @@ func (s *Service) showEndpoint(e *statev1.Endpoint, here map[string]vtep.Attache
 	t := s.cp.Tables()
 	out := &overlaydv1.Endpoint{
 		Id: e.Id, NetworkId: e.Network, Name: e.Name, Ips: e.Ips, Mac: convert.MACText(e.Mac), NodeId: e.Node,
-		Generation: e.Generation, Status: api.EndpointAttached, Aliases: e.Aliases, Host: e.Host,
+		Generation: e.Generation, Status: api.EndpointAttached, Aliases: convert.Aliases(e), Host: e.Host,
 		AllowAddresses: withoutLength(e.AllowAddresses), Router: e.Router, AllowMacs: convert.MACTexts(e.AllowMacs),
 		Network: t.Network(e.Network).GetName(), Node: t.Node(e.Node).GetName(),
 		Container: e.Container.GetName(), Services: e.Container.GetServices(), Labels: e.Traits.GetLabels(),

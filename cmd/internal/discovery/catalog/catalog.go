@@ -25,6 +25,8 @@ type Catalog struct {
 	tasks    index // tasks of a Swarm by address
 	services index // service records by name and alias
 	networks index // service records, under the name ""
+
+	starting starting
 }
 
 type key struct{ network, name string }
@@ -76,6 +78,7 @@ func (c *Catalog) Apply(changes ...Change) {
 	for _, x := range changes {
 		c.set(x.From, false)
 		c.set(x.To, true)
+		c.starting.apply(x)
 	}
 }
 

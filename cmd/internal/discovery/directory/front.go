@@ -41,6 +41,10 @@ const (
 	frontBuffer = 4 << 20 // bytes: a burst of some thousand queries
 	// inventoryTime is how long the first queries of a container wait for the engine to list it.
 	inventoryTime = 2 * time.Second
+	// namesTime is how long a query waits for the names of a starting container. musl asks again after 2.5 s.
+	namesTime = 2 * time.Second
+	// mostWaiting limits the queries of a container that do so at the same time.
+	mostWaiting = 256
 )
 
 var frontCheck = &health.Check{
@@ -112,7 +116,8 @@ type front struct {
 	server   *names.Server
 
 	spec    atomic.Pointer[frontSpec]
-	dialing sync.Mutex // each dial takes a thread
+	waiting atomic.Int32 // queries in awaitNames
+	dialing sync.Mutex   // each dial takes a thread
 }
 
 // open takes over the sockets and the table of the previous process, or creates them.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -12,7 +13,7 @@ import (
 )
 
 // These methods make a front the names.Directory of its container. A name that Docker's server knows keeps Docker's answer,
-// unless it is that of a service.
+// unless it is that of a service. The containers of other hosts that have the name are added to it.
 
 func (f *front) zone() (zone, netip.Addr) {
 	spec := f.spec.Load()
@@ -33,13 +34,36 @@ func (f *front) dockerKnows(name string) (knows bool) {
 	return knows
 }
 
+// awaitNames calls found until it returns true, for as long as a container on the client's networks is starting. Such a container may
+// connect to a server before its names arrive. The server then looks up the container's address, or a name that it has announced.
+func (f *front) awaitNames(found func() bool) {
+	z, client := f.zone()
+	defer f.waiting.Add(-1)
+	if f.waiting.Add(1) > mostWaiting {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), namesTime)
+	defer cancel()
+	loop.Until(ctx, 5*time.Millisecond, func() bool {
+		starting := z.starting(client) // first, or the names could arrive between the two calls
+		return found() || !starting
+	})
+}
+
 func (f *front) Addresses(_ netip.Addr, name string) ([]netip.Addr, bool) {
 	if f.filterOnly() {
 		return nil, false
 	}
 	z, client := f.zone()
-	out, service := z.lookup(client, name)
-	return out, len(out) > 0 && (service || !f.dockerKnows(name))
+	out, overrides := z.lookup(client, name)
+	mayBeContainer := len(out) == 0 && (!strings.Contains(name, ".") || z.Owns(client, name))
+	if mayBeContainer && z.starting(client) && !f.dockerKnows(name) {
+		f.awaitNames(func() bool {
+			out, overrides = z.lookup(client, name)
+			return len(out) > 0
+		})
+	}
+	return out, len(out) > 0 && (overrides || !f.dockerKnows(name))
 }
 
 func (f *front) Owns(_ netip.Addr, name string) bool {
@@ -48,14 +72,37 @@ func (f *front) Owns(_ netip.Addr, name string) bool {
 }
 
 func (f *front) Name(_, address netip.Addr) (string, bool) {
+	if f.filterOnly() {
+		return "", false
+	}
 	z, client := f.zone()
-	name, _ := z.Name(client, address)
-	return name, name != "" && !f.filterOnly() && !f.dockerKnows(name)
+	name, inside := z.Name(client, address)
+	if inside && name == "" {
+		f.awaitNames(func() bool {
+			name, _ = z.Name(client, address)
+			return name != ""
+		})
+	}
+	return name, name != "" && !f.dockerKnowsAddress(name, address)
 }
 
-func (f *front) Stale(name string, answer []netip.Addr) []netip.Addr {
+// dockerKnowsAddress reports whether Docker's server may have the reverse name of an address. It has none for a container of another
+// engine, even if one of its own has the same name.
+func (f *front) dockerKnowsAddress(name string, address netip.Addr) bool {
 	z, client := f.zone()
-	return z.staleTasks(client, name, answer)
+	for _, n := range z.networks(client) {
+		e := z.replica.EndpointByIP(n.Id, address)
+		isRemoteContainer := e.GetContainer() != nil && z.clients.Load().byEndpoint[e.Id] == nil
+		if isRemoteContainer && (n.Docker.GetSwarm() == "" || z.replica.HasNAT()) {
+			return false
+		}
+	}
+	return f.dockerKnows(strings.ToLower(name))
+}
+
+func (f *front) Correct(name string, answer []netip.Addr) (stale, missing []netip.Addr) {
+	z, client := f.zone()
+	return z.staleTasks(client, name, answer), z.missingContainers(client, name, answer)
 }
 
 // Client is the address under which the container's queries count against its share.

@@ -12,6 +12,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/discovery/liveness"
 	"github.com/overlayd/overlayd/cmd/internal/discovery/names"
 	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/state"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
@@ -54,12 +55,13 @@ func (z zone) Addresses(from netip.Addr, name string) ([]netip.Addr, bool) {
 	return out, len(out) > 0
 }
 
-// lookup returns the addresses of a name on the client's first network that has it, and whether it names a service.
-func (z zone) lookup(from netip.Addr, name string) (out []netip.Addr, service bool) {
+// lookup returns the addresses of a name on the client's first network that has it. overrides is true if they take precedence over
+// those of Docker's server: for a service, and for a Swarm's container that NAT may hide from that server.
+func (z zone) lookup(from netip.Addr, name string) (out []netip.Addr, overrides bool) {
 	for _, n := range z.networks(from) {
 		for _, short := range slices.Compact([]string{withoutNetwork(name, n), name}) {
 			out = z.service(from, n, short)
-			service = len(out) > 0
+			service := len(out) > 0
 			if !service {
 				out = z.containers(n, short)
 			}
@@ -69,7 +71,7 @@ func (z zone) lookup(from netip.Addr, name string) (out []netip.Addr, service bo
 			if z.early(n.Id) {
 				z.answered.add(n.Id, short)
 			}
-			return out, service
+			return out, service || n.Docker.GetSwarm() != "" && z.replica.HasNAT()
 		}
 	}
 	return nil, false
@@ -127,25 +129,67 @@ func (z zone) staleTasks(from netip.Addr, name string, answer []netip.Addr) (out
 	return out
 }
 
+// missingContainers returns the containers that Docker's server has left out of an answer, because it knows only its own engine. They
+// are on the network of that answer. Docker's server knows all of a Swarm, unless NAT keeps its gossip out.
+func (z zone) missingContainers(from netip.Addr, name string, answer []netip.Addr) []netip.Addr {
+	for _, n := range z.networks(from) {
+		knownToDocker := n.Docker.GetSwarm() != "" && !z.replica.HasNAT()
+		if knownToDocker || !convert.Contains(convert.Prefixes(n.Subnets), answer[0]) {
+			continue
+		}
+		short := withoutNetwork(name, n)
+		all := z.named(n, short)
+		if len(all) == 0 {
+			short, all = name, z.named(n, name)
+		}
+		answered := func(e *statev1.Endpoint) bool { return convert.Overlap(e.Ips, convert.Texts(answer)) }
+		// An engine has one container of a name, so those of other engines are no replicas of it. Compose numbers from 1 on each engine.
+		namesake := func(e *statev1.Endpoint) bool {
+			return strings.EqualFold(e.Container.GetName(), short) && !slices.Contains(e.Container.Services, short)
+		}
+		if slices.ContainsFunc(all, func(e *statev1.Endpoint) bool { return answered(e) && namesake(e) }) {
+			all = slices.DeleteFunc(all, namesake)
+		}
+		alive, _ := z.byLiveness(all)
+		return slices.DeleteFunc(alive, func(a netip.Addr) bool { return a.Is4() != answer[0].Is4() || slices.Contains(answer, a) })
+	}
+	return nil
+}
+
 // containers resolves a container name or alias. It omits containers on dead hosts unless there are no others, because
 // gossip also reports a host as dead when only its daemon is down.
 func (z zone) containers(n *statev1.Network, name string) []netip.Addr {
+	alive, dead := z.byLiveness(z.named(n, name))
+	if alive == nil {
+		return dead
+	}
+	return alive
+}
+
+// named returns the endpoints of a network that have a name or an alias.
+func (z zone) named(n *statev1.Network, name string) []*statev1.Endpoint {
 	all := slices.DeleteFunc(z.catalog.Aliased(n.Id, name), func(e *statev1.Endpoint) bool { return e.Name == name })
 	if e := z.replica.EndpointByName(n.Id, name); e != nil {
 		all = append(all, e)
 	}
-	var alive, dead []netip.Addr
-	for _, e := range all {
+	return all
+}
+
+// byLiveness returns the addresses of endpoints by the state of their hosts.
+func (z zone) byLiveness(endpoints []*statev1.Endpoint) (alive, dead []netip.Addr) {
+	for _, e := range endpoints {
 		if z.catalog.Nodes.State(e.Node) == liveness.Down {
 			dead = append(dead, convert.Addrs(e.Ips)...)
 		} else {
 			alive = append(alive, convert.Addrs(e.Ips)...)
 		}
 	}
-	if alive == nil {
-		return dead
-	}
-	return alive
+	return alive, dead
+}
+
+// starting reports whether a container on one of the client's networks may run already, although its names are not known yet.
+func (z zone) starting(from netip.Addr) bool {
+	return slices.ContainsFunc(z.networks(from), func(n *statev1.Network) bool { return z.catalog.Starting(n.Id) })
 }
 
 // privateDomains are top-level domains that sites use for their own hosts, and that the Internet does not have.
@@ -183,17 +227,25 @@ func (z zone) Name(from, address netip.Addr) (name string, inside bool) {
 		if !convert.Contains(convert.Prefixes(n.Subnets), address) {
 			continue
 		}
-		e := z.replica.EndpointByIP(n.Id, address)
-		if container := strings.ToLower(e.GetContainer().GetName()); slices.Contains(e.GetAliases(), container) {
-			name = container
-		}
-		name = cmp.Or(e.GetName(), e.GetService().GetName(), name)
-		if name != "" {
-			return name + "." + n.Name, true
-		}
-		return "", true
+		return reverseName(z.replica.EndpointByIP(n.Id, address), n), true
 	}
 	return "", false
+}
+
+// reverseName returns the full name of an endpoint, or "". In bridge mode it is spelled as Docker spells it. e may be nil.
+func reverseName(e *statev1.Endpoint, n *statev1.Network) string {
+	container := e.GetContainer().GetName()
+	if !slices.Contains(e.GetAliases(), strings.ToLower(container)) {
+		container = "" // it would not resolve
+	}
+	name := cmp.Or(e.GetName(), e.GetService().GetName(), container)
+	if name == "" {
+		return ""
+	}
+	if full := name + "." + n.Docker.GetName(); convert.InBridgeMode(n) && state.IsAlias(strings.ToLower(full)) {
+		return full
+	}
+	return strings.ToLower(name) + "." + n.Name
 }
 
 // MayForward reports whether a client can reach the outside without the DNS server's help. Queries and answers carry data, so a

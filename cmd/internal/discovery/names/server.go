@@ -60,10 +60,10 @@ type proxy interface {
 	DialUpstream(protocol string) (net.Conn, error)
 }
 
-// filter is implemented by a proxy whose server may answer with addresses that are out of date.
-type filter interface {
-	// Stale returns the addresses to remove from the answer for a name.
-	Stale(name string, answer []netip.Addr) []netip.Addr
+// corrector is implemented by a proxy whose server has an outdated or partial view.
+type corrector interface {
+	// Correct returns the addresses to remove from the answer for a name, and those to add. These have the family of the answer.
+	Correct(name string, answer []netip.Addr) (stale, missing []netip.Addr)
 }
 
 // Server answers the containers of one network on this host.
@@ -197,8 +197,8 @@ func (s *Server) answerFromUpstream(client netip.Addr, q *dns.Msg, name, protoco
 	if err != nil {
 		return explained(reply(q, dns.RcodeServerFailure), dns.ExtendedErrorCodeNetworkError, err.Error())
 	}
-	if f, ok := s.directory.(filter); ok {
-		removeStale(r, name, f)
+	if c, ok := s.directory.(corrector); ok {
+		correct(r, q.Question[0], name, c)
 	}
 	if strings.Count(name, ".") <= 1 && len(r.Answer) == 0 {
 		// An endpoint with this name may appear at any moment, so limit negative caching.
@@ -212,17 +212,39 @@ func (s *Server) answerFromUpstream(client netip.Addr, q *dns.Msg, name, protoco
 	return r
 }
 
-func removeStale(r *dns.Msg, name string, f filter) {
+func correct(r *dns.Msg, question dns.Question, name string, c corrector) {
 	var all []netip.Addr
 	for _, rr := range r.Answer {
 		if a := addressIn(rr); a.IsValid() {
 			all = append(all, a)
 		}
 	}
-	if len(all) > 0 {
-		stale := f.Stale(name, all)
-		r.Answer = slices.DeleteFunc(r.Answer, func(rr dns.RR) bool { return slices.Contains(stale, addressIn(rr)) })
+	if len(all) == 0 {
+		return
 	}
+	stale, missing := c.Correct(name, all)
+	r.Answer = slices.DeleteFunc(r.Answer, func(rr dns.RR) bool { return slices.Contains(stale, addressIn(rr)) })
+	if len(missing) > 0 { // all records of a name have the same TTL (RFC 2181, section 5.2), so the answer is written anew
+		kept := slices.DeleteFunc(all, func(a netip.Addr) bool { return slices.Contains(stale, a) })
+		r.Answer = addressRecords(question, append(kept, missing...))
+	}
+}
+
+// addressRecords returns the addresses that a question asks for, in random order. Most clients take the first.
+func addressRecords(question dns.Question, addresses []netip.Addr) (records []dns.RR) {
+	for _, a := range addresses {
+		header := dns.RR_Header{Name: question.Name, Class: dns.ClassINET, Ttl: ttl}
+		switch {
+		case a.Is4() && (question.Qtype == dns.TypeA || question.Qtype == dns.TypeANY):
+			header.Rrtype = dns.TypeA
+			records = append(records, &dns.A{Hdr: header, A: a.AsSlice()})
+		case a.Is6() && (question.Qtype == dns.TypeAAAA || question.Qtype == dns.TypeANY):
+			header.Rrtype = dns.TypeAAAA
+			records = append(records, &dns.AAAA{Hdr: header, AAAA: a.AsSlice()})
+		}
+	}
+	rand.Shuffle(len(records), reflect.Swapper(records))
+	return records
 }
 
 // addressIn returns the address of an A or AAAA record.
@@ -240,18 +262,7 @@ func addressIn(rr dns.RR) (a netip.Addr) {
 func (s *Server) own(client netip.Addr, q *dns.Msg, question dns.Question, name string) *dns.Msg {
 	if addresses, ok := s.directory.Addresses(client, name); ok {
 		r := reply(q, dns.RcodeSuccess)
-		for _, a := range addresses {
-			header := dns.RR_Header{Name: question.Name, Class: dns.ClassINET, Ttl: ttl}
-			switch {
-			case a.Is4() && (question.Qtype == dns.TypeA || question.Qtype == dns.TypeANY):
-				header.Rrtype = dns.TypeA
-				r.Answer = append(r.Answer, &dns.A{Hdr: header, A: a.AsSlice()})
-			case a.Is6() && (question.Qtype == dns.TypeAAAA || question.Qtype == dns.TypeANY):
-				header.Rrtype = dns.TypeAAAA
-				r.Answer = append(r.Answer, &dns.AAAA{Hdr: header, AAAA: a.AsSlice()})
-			}
-		}
-		rand.Shuffle(len(r.Answer), reflect.Swapper(r.Answer)) // most clients take the first address
+		r.Answer = addressRecords(question, addresses)
 		return closed(r)
 	}
 	address, ok := reversed(name)

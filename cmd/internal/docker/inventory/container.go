@@ -18,6 +18,7 @@ const MostNames = 32
 // Container is a running container.
 type Container struct {
 	Name     string // as in `docker ps`
+	ShortID  string // its default host name
 	Sandbox  string // path of its network namespace
 	Task     string // ID, if it is a task of a Swarm
 	Service  string // of that task, in lower case
@@ -68,7 +69,7 @@ func (d *details) container(o origin) *Container {
 	health := d.State.Health.Status
 	c := &Container{
 		Name: strings.TrimPrefix(d.Name, "/"), Sandbox: d.NetworkSettings.SandboxKey, stopSignal: d.Config.StopSignal,
-		Task: o.task, Service: o.service, Labels: d.Config.Labels, Image: d.Image,
+		ShortID: d.ID[:min(12, len(d.ID))], Task: o.task, Service: o.service, Labels: d.Config.Labels, Image: d.Image,
 		Unready: d.State.Paused || health == "starting" || health == "unhealthy",
 	}
 	for port, bindings := range d.NetworkSettings.Ports {
@@ -91,13 +92,12 @@ func (d *details) container(o origin) *Container {
 
 // addNames sorts the names that a container has on one network into the lists of its attachment.
 func (d *details) addNames(at *Attachment, c *Container, o origin, aliases, dnsNames []string) {
-	shortID := d.ID[:min(12, len(d.ID))]
 	for _, given := range slices.Concat([]string{c.Name}, aliases, dnsNames) {
 		name := strings.TrimSuffix(strings.ToLower(given), ".")
 		at.local = append(at.local, name)
 		repeated := slices.Contains(at.Aliases, name) || slices.Contains(at.Unusable, given)
-		if c.Task != "" || name == shortID || repeated {
-			continue // the cluster stores neither the names of tasks nor IDs
+		if c.Task != "" || name == c.ShortID || repeated {
+			continue // the reconciler decides whether the cluster needs these
 		}
 		if !state.IsAlias(name) || len(at.Aliases) == MostNames {
 			at.Unusable = append(at.Unusable, given)
