@@ -131,6 +131,7 @@ func (m *member) mux() http.Handler {
 	mux.Handle(forMembers(peerv1connect.NewAuthorityServiceHandler(s, limit)))
 	mux.Handle(forMembers(peerv1connect.NewBenchServiceHandler(s, limit)))
 	mux.Handle(forMembers(peerv1connect.NewCaptureServiceHandler(s, limit)))
+	mux.Handle(forMembers(peerv1connect.NewDockerHostServiceHandler(s, limit)))
 	mux.Handle(forMembers(peerv1connect.NewExplainServiceHandler(s, limit, peer.OnlyFinished())))
 	mux.Handle(forMembers(peerv1connect.NewFiguresServiceHandler(s, limit, peer.OnlyFinished())))
 	mux.Handle(forMembers(peerv1connect.NewHistoryServiceHandler(s, limit, peer.OnlyFinished())))

@@ -44,6 +44,7 @@ type Client struct {
 	overlaydv1connect.PolicyServiceClient
 	overlaydv1connect.ConfirmServiceClient
 	overlaydv1connect.BackupServiceClient
+	overlaydv1connect.DockerServiceClient
 	overlaydv1connect.OrchestratorServiceClient // on the socket of overlayd-kube
 	http                                        *http.Client
 }
@@ -63,6 +64,7 @@ func NewClient(socket string) *Client {
 		CatalogServiceClient: overlaydv1connect.NewCatalogServiceClient(hc, "http://overlayd", opts...),
 		BenchServiceClient:   overlaydv1connect.NewBenchServiceClient(hc, "http://overlayd", opts...),
 		BackupServiceClient:  overlaydv1connect.NewBackupServiceClient(hc, "http://overlayd", opts...),
+		DockerServiceClient:  overlaydv1connect.NewDockerServiceClient(hc, "http://overlayd", opts...),
 		EventServiceClient:   overlaydv1connect.NewEventServiceClient(hc, "http://overlayd", opts...),
 		PolicyServiceClient:  overlaydv1connect.NewPolicyServiceClient(hc, "http://overlayd", opts...),
 		ConfirmServiceClient: overlaydv1connect.NewConfirmServiceClient(hc, "http://overlayd", opts...),

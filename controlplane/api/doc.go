@@ -12,6 +12,7 @@
 //
 //   - NodeService (Node): status of the local node
 //   - SwarmService (Server.WithSwarm): whether the nodes follow a Docker Swarm
+//   - DockerService (Server.WithDocker): a subnet for docker_gwbridge
 //   - DoctorService (Doctor): problems and their fixes
 //   - ExplainService (Explainer): packet traces
 //   - LiveService (Live, LocalViewer): cluster statistics, and the node's own view of Raft and gossip

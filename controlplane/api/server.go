@@ -24,6 +24,7 @@ type Server struct {
 	cluster    Cluster
 	bench      overlaydv1connect.BenchServiceHandler
 	swarm      overlaydv1connect.SwarmServiceHandler
+	docker     overlaydv1connect.DockerServiceHandler
 	policy     overlaydv1connect.PolicyServiceHandler
 	confirm    overlaydv1connect.ConfirmServiceHandler
 	log        *slog.Logger
@@ -49,6 +50,9 @@ func (s *Server) WithBench(h overlaydv1connect.BenchServiceHandler) { s.bench = 
 
 // WithSwarm adds overlayd.v1.SwarmService to a server with a Cluster. Call it before Serve.
 func (s *Server) WithSwarm(h overlaydv1connect.SwarmServiceHandler) { s.swarm = h }
+
+// WithDocker adds overlayd.v1.DockerService to a server with a Cluster. Call it before Serve.
+func (s *Server) WithDocker(h overlaydv1connect.DockerServiceHandler) { s.docker = h }
 
 // WithPolicy adds overlayd.v1.PolicyService to a server with a Cluster. Call it before Serve.
 func (s *Server) WithPolicy(h overlaydv1connect.PolicyServiceHandler) { s.policy = h }
@@ -138,6 +142,9 @@ func (s *Server) handleCluster(mux *http.ServeMux, strict []connect.HandlerOptio
 	}
 	if s.swarm != nil {
 		mux.Handle(overlaydv1connect.NewSwarmServiceHandler(s.swarm, strict...))
+	}
+	if s.docker != nil {
+		mux.Handle(overlaydv1connect.NewDockerServiceHandler(s.docker, strict...))
 	}
 	if s.policy != nil {
 		mux.Handle(overlaydv1connect.NewPolicyServiceHandler(s.policy, strict...))

@@ -80,6 +80,7 @@ type Conn struct {
 	peerv1connect.BenchServiceClient
 	peerv1connect.SwarmNodeServiceClient
 	peerv1connect.HistoryServiceClient
+	peerv1connect.DockerHostServiceClient
 	client *http.Client
 	url    string
 }
@@ -95,7 +96,8 @@ func newConn(t http.RoundTripper, host string) Conn {
 		peerv1connect.NewSealServiceClient(c, url, connect.WithReadMaxBytes(MaxRequest)),
 		peerv1connect.NewBenchServiceClient(c, url, connect.WithReadMaxBytes(MaxRequest)),
 		peerv1connect.NewSwarmNodeServiceClient(c, url, connect.WithReadMaxBytes(MaxAnswer)),
-		peerv1connect.NewHistoryServiceClient(c, url, limit), c, url,
+		peerv1connect.NewHistoryServiceClient(c, url, limit),
+		peerv1connect.NewDockerHostServiceClient(c, url, limit), c, url,
 	}
 }
 

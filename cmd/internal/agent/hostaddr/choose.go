@@ -1,6 +1,7 @@
 package hostaddr
 
 import (
+	"encoding/binary"
 	"net/netip"
 	"slices"
 )
@@ -18,26 +19,35 @@ func ranges() []netip.Prefix {
 }
 
 // Choose returns the first /24 that overlaps with none of the prefixes in taken.
-func Choose(taken []netip.Prefix) (netip.Prefix, bool) {
+func Choose(taken []netip.Prefix) (netip.Prefix, bool) { return FirstFree(ranges(), blockBits, taken) }
+
+// FirstFree returns the first prefix of a length in some IPv4 ranges that overlaps with none of the prefixes in taken.
+func FirstFree(ranges []netip.Prefix, bits int, taken []netip.Prefix) (netip.Prefix, bool) {
 	taken = slices.DeleteFunc(slices.Clone(taken), func(p netip.Prefix) bool { return !p.Addr().Is4() })
 	slices.SortFunc(taken, func(a, b netip.Prefix) int { return a.Masked().Addr().Compare(b.Masked().Addr()) })
-	for _, r := range ranges() {
-		block := netip.PrefixFrom(r.Addr(), blockBits)
+	for _, r := range ranges {
+		block := netip.PrefixFrom(r.Addr(), bits)
 		for _, p := range taken {
 			if p.Overlaps(block) {
-				block = blockAfter(p)
+				block = blockAfter(p, bits)
 			}
 		}
-		if r.Contains(block.Addr()) {
+		if bits >= r.Bits() && r.Contains(block.Addr()) {
 			return block, true
 		}
 	}
 	return netip.Prefix{}, false
 }
 
-// blockAfter returns the first /24 behind p. It wraps around at the end of the address space.
-func blockAfter(p netip.Prefix) netip.Prefix {
-	a := p.Addr().As4()
-	n := (uint32(a[0])<<16 | uint32(a[1])<<8 | uint32(a[2]) | (1<<(blockBits-min(p.Bits(), blockBits)) - 1)) + 1
-	return netip.PrefixFrom(netip.AddrFrom4([4]byte{byte(n >> 16), byte(n >> 8), byte(n)}), blockBits)
+// blockAfter returns the first prefix of a length behind p. It is invalid at the end of the address space.
+func blockAfter(p netip.Prefix, bits int) netip.Prefix {
+	covered := netip.PrefixFrom(p.Addr(), min(p.Bits(), bits))
+	return netip.PrefixFrom(Last(covered).Next(), bits)
+}
+
+// Last returns the last address of an IPv4 prefix.
+func Last(p netip.Prefix) netip.Addr {
+	first := p.Addr().As4()
+	hostMask := uint32(1)<<(32-p.Bits()) - 1
+	return netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, binary.BigEndian.Uint32(first[:])|hostMask)))
 }

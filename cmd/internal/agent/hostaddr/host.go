@@ -26,6 +26,15 @@ type Host struct {
 	Routes  []netip.Prefix // IPv4 only, of all routing tables; they include the host's own addresses
 }
 
+// Used returns the routes, and the addresses of the servers.
+func (h Host) Used() []netip.Prefix {
+	used := slices.Clone(h.Routes)
+	for _, x := range h.Servers {
+		used = append(used, netip.PrefixFrom(x.Address, x.Address.BitLen()))
+	}
+	return used
+}
+
 // Surveyor is a host that can tell which addresses it uses.
 type Surveyor interface {
 	Servers() []Server

@@ -32,11 +32,7 @@ func (s *Service) createNetwork(ctx context.Context, create *statev1.CreateNetwo
 	if !able || len(create.Subnets)+len(create.Gateways) > 0 {
 		return propose(create)
 	}
-	uses := host.Survey()
-	taken := uses.Routes
-	for _, x := range uses.Servers {
-		taken = append(taken, netip.PrefixFrom(x.Address, x.Address.BitLen()))
-	}
+	taken := host.Survey().Used()
 	if !slices.ContainsFunc(taken, hostaddr.Pool().Overlaps) {
 		return propose(create)
 	}
@@ -80,7 +76,7 @@ func (s *Service) hiddenServers(networks ...*statev1.Network) (out []*overlaydv1
 	self, _ := s.cp.Self()
 	servers := host.Servers()
 	for _, n := range networks {
-		hostHasRoute := (n.WayOut || n.Encrypted) && n.Docker == nil
+		hostHasRoute := convert.HasGateways(n) || convert.BlocksSubnets(n)
 		if hostHasRoute {
 			out = append(out, s.hiddenBy(n, servers, self)...)
 		}

@@ -142,3 +142,15 @@ func (e Client) Users(ctx context.Context, n *Network) (names []string, err erro
 	}
 	return names, err
 }
+
+// AddressPools returns the ranges in the engine's default-address-pools, which are empty unless configured. It is as expensive as Swarm.
+func (e Client) AddressPools(ctx context.Context) (pools []netip.Prefix, err error) {
+	var info struct{ DefaultAddressPools []struct{ Base string } }
+	err = e.Get(ctx, "/info", &info)
+	for _, pool := range info.DefaultAddressPools {
+		if base, err := netip.ParsePrefix(pool.Base); err == nil {
+			pools = append(pools, base.Masked())
+		}
+	}
+	return pools, err
+}
