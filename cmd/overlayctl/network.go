@@ -380,6 +380,9 @@ func (a *app) printNetwork(n *overlaydv1.ClusterNetwork) error {
 	if n.GetDockerName() != "" {
 		p.add("in Docker", "%s", n.GetDockerName())
 	}
+	if n.GetDockerMode() != "" {
+		p.add("mode", "%s", n.GetDockerMode())
+	}
 	p.add("endpoints", "%s", count(n.GetEndpoints()))
 	if n.GetCreated() != nil {
 		p.add("created", "%s", ago(a.now(), n.GetCreated().AsTime()))

@@ -306,6 +306,9 @@ func (p *process) serveAPI(ctx context.Context, stopping func()) (err error) {
 		p.server.WithPolicy(m.policies)
 		p.server.WithConfirm(m.confirm)
 		p.server.WithSwarm(swarmService{swarm.Service{Follower: m.swarm}, m.protection()})
+		if m.docker != nil && m.docker.reconciler != nil {
+			p.server.WithDocker(m.docker.reconciler.Subnets)
+		}
 		m.cp.SetBenchReceiver(bench.Receive)
 		tun.closing = bench.End
 		context.AfterFunc(ctx, bench.End) // its stream would delay the stop

@@ -34,11 +34,13 @@ func plan(v *view, n *network, records []*endpoint.Record) vtep.NetworkSpec {
 			Addresses: inSubnets(e.Ips, spec.Subnets),
 			Router:    true,
 			Metadata:  n.Metadata,
+			HostOnly:  convert.InBridgeMode(n.Network),
 		}
 		a.Addresses, a.Permit.Router = n.withTwin(v, e, a.Addresses), n.meshOptions().clientAddress
 		spec.Attachments = append(spec.Attachments, a)
+		carriesEgress := !n.Ingress && !a.HostOnly
 		for _, p := range a.Addresses {
-			if !n.Ingress && !slices.ContainsFunc(routers, func(g netip.Addr) bool { return g.Is4() == p.Addr().Is4() }) {
+			if carriesEgress && !slices.ContainsFunc(routers, func(g netip.Addr) bool { return g.Is4() == p.Addr().Is4() }) {
 				routers = append(routers, p.Addr())
 			}
 		}
@@ -167,10 +169,10 @@ func remoteMapping(vni addr.VNI, n *network, mesh meshOptions, e *statev1.Endpoi
 	}
 }
 
-// gateway returns a node's gateway interface on a network with egress, or nil.
+// gateway returns a node's gateway interface on a network with egress or in bridge mode, or nil.
 func (n *network) gateway(node string) *statev1.Endpoint {
 	for _, e := range n.on[node] {
-		if e.Host && n.GetWayOut() {
+		if e.Host && (n.GetWayOut() || convert.InBridgeMode(n.Network)) {
 			return e
 		}
 	}

@@ -185,8 +185,8 @@ func (a *Agent) planOrRemoveDirty(check []string) []plannedNetwork {
 	for _, id := range slices.Sorted(maps.Keys(v.dirty)) {
 		n, records := v.networks[id], a.Table.On(id)
 		deleted := n.Network == nil
-		mesh := n.GetIngress() && n.gateway(v.self) != nil // every node of a Swarm forwards into the ingress network
-		unused := len(records) == 0 && !mesh
+		usedByHost := convert.KeepsGateways(n.Network) && n.gateway(v.self) != nil
+		unused := len(records) == 0 && !usedByHost
 		if deleted || unused {
 			a.removeNetwork(id, n)
 			continue
@@ -260,9 +260,15 @@ func (a *Agent) markChanged() bool {
 }
 
 // egressError is the failure of a network's gateway interface.
-type egressError struct{ cause error }
+type egressError struct {
+	cause    error
+	hostOnly bool // see vtep.Attachment.HostOnly
+}
 
 func (e egressError) Error() string {
+	if e.hostOnly {
+		return "this host does not reach the containers: " + e.cause.Error()
+	}
 	return "containers of this host have no egress: " + e.cause.Error()
 }
 func (e egressError) Unwrap() error { return e.cause }
@@ -297,7 +303,7 @@ func (a *Agent) record(spec *vtep.NetworkSpec, res *vtep.NetworkResult, records 
 		r := byID[spec.Attachments[i].ID]
 		if r == nil { // the gateway interface has no record
 			if created && x.Err != nil {
-				errs = append(errs, egressError{x.Err})
+				errs = append(errs, egressError{x.Err, spec.Attachments[i].HostOnly})
 			}
 			continue
 		}

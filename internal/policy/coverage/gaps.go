@@ -61,6 +61,7 @@ type Snapshot struct {
 	Nodes      []Node
 	Services   []Service
 	Routed     []string               // names the Worlds that are routed networks
+	HostOnly   []string               // names the Worlds whose gateway interfaces forward nothing
 	Published  map[string][]Published // by the ID of a subject of Containers
 	// Unguarded says why this host lets its containers send from each other's addresses, or is "".
 	Unguarded string

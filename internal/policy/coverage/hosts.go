@@ -20,10 +20,13 @@ type Published struct {
 	Port     uint16 // of the container
 }
 
-// gatewayAddresses returns the addresses of the gateway interfaces of each world.
+// gatewayAddresses returns the addresses of the gateway interfaces of each world, if they forward.
 func (s *Snapshot) gatewayAddresses() map[string][]netip.Addr {
 	out := map[string][]netip.Addr{}
 	for name, w := range s.Worlds {
+		if slices.Contains(s.HostOnly, name) {
+			continue
+		}
 		for i := range w.Subjects {
 			if w.Subjects[i].Host {
 				out[name] = append(out[name], w.Subjects[i].Addresses...)

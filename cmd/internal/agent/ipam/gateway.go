@@ -17,6 +17,7 @@ import (
 
 // On a network with egress, each host that has containers there has a gateway interface. The managers treat it as an endpoint
 // with Host set. The default route of the containers leads to it, or to a configured gateway for which the host routes.
+// In bridge mode the interface serves only the host's own connections. Each Docker host has one for as long as the network exists.
 
 var gatewayCheck = &health.Check{Name: "network", Loss: true, Level: slog.LevelWarn, Message: "cannot update a network; will retry"}
 
@@ -34,10 +35,13 @@ func (a *Allocator) reconcileGateway(ctx context.Context, n Network, inUse, rece
 	switch i := slices.IndexFunc(n.Own, (*statev1.Endpoint).GetHost); {
 	case i < 0 && inUse:
 		if err := a.LeaseGateway(ctx, n.Network); err != nil {
-			problem = fmt.Errorf("network %s: containers of this host have no egress, since the host got no address on the network: %w",
-				n.Name, err)
+			effect := "containers of this host have no egress"
+			if convert.InBridgeMode(n.Network) {
+				effect = "this host does not reach the containers"
+			}
+			problem = fmt.Errorf("network %s: %s, since the host got no address on the network: %w", n.Name, effect, err)
 		}
-	case i >= 0 && !(n.WayOut && recent) && !n.Ingress: // the ingress gateway stays while the host is in a Swarm
+	case i >= 0 && !(n.WayOut && recent) && !convert.KeepsGateways(n.Network):
 		if err := a.Delete(ctx, n.Own[i].Id); err != nil {
 			a.log.Debug("cannot release this host's gateway interface yet", "network", n.Name, "error", err)
 		}
@@ -45,7 +49,7 @@ func (a *Allocator) reconcileGateway(ctx context.Context, n Network, inUse, rece
 	a.health.Set(gatewayCheck, n.Id, problem, "network", n.Name)
 }
 
-// LeaseGateway leases this host's gateway interface on a network, unless the network is internal or the host has one.
+// LeaseGateway leases this host's gateway interface on a network, unless the network has none or the host has one.
 func (a *Allocator) LeaseGateway(ctx context.Context, n *statev1.Network) error {
 	self, _ := a.cp.Self()
 	if !convert.HasGateways(n) || a.hasGateway(n.Id, self) {

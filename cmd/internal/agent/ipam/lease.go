@@ -143,8 +143,8 @@ func (a *Allocator) Lease(ctx context.Context, req Request) (e *statev1.Endpoint
 			return e, nil, err
 		}
 	}
-	req.Mac, req.LeaseEnd = MACOf(req.AddEndpoint), timestamppb.New(time.Now().Add(endpoint.LeaseTime))
-	res, err := a.Propose(ctx, req.Network, &statev1.Command{Kind: &statev1.Command_AddEndpoint{AddEndpoint: req.AddEndpoint}})
+	req.LeaseEnd = timestamppb.New(time.Now().Add(endpoint.LeaseTime))
+	res, err := a.addEndpoint(ctx, req.AddEndpoint)
 	if err != nil {
 		return nil, nil, convert.APIError(err)
 	}

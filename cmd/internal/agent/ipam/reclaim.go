@@ -100,10 +100,11 @@ func (a *Allocator) reclaim(ctx context.Context, network string, prefixes []neti
 // internal. It reports whether a host released any.
 func (a *Allocator) reclaimAll(ctx context.Context, network string) (got bool) {
 	t := a.cp.Tables()
-	egress := t.Network(network).GetWayOut()
+	n := t.Network(network)
+	needsGateways := n.GetWayOut() || convert.InBridgeMode(n)
 	byNode := map[string][]netip.Prefix{}
 	for _, e := range t.Endpoints(network, "") {
-		if e.Spare || e.Host && !egress {
+		if e.Spare || e.Host && !needsGateways {
 			byNode[e.Node] = append(byNode[e.Node], convert.HostPrefixes(e.Ips[:1])...)
 		}
 	}
@@ -122,6 +123,9 @@ func (a *Allocator) reclaimAll(ctx context.Context, network string) (got bool) {
 func (a *Allocator) gatewayAdvice(network string) string {
 	t := a.cp.Tables()
 	n, gateways := t.Network(network), slices.DeleteFunc(t.Endpoints(network, ""), func(e *statev1.Endpoint) bool { return !e.Host })
+	if len(gateways) > 0 && convert.InBridgeMode(n) {
+		return fmt.Sprintf("; hosts have %d of the addresses", len(gateways))
+	}
 	if len(gateways) == 0 || !n.GetWayOut() {
 		return ""
 	}

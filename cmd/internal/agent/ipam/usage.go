@@ -94,7 +94,7 @@ func usageOf(n *statev1.Network, subnet netip.Prefix, endpoints []*statev1.Endpo
 		own := spans(convert.Blocks(e))
 		allowed, blocks = append(allowed, spans(convert.Prefixes(e.AllowAddresses))...), append(blocks, own...)
 		switch {
-		case e.Spare, e.Host && !n.WayOut:
+		case e.Spare, e.Host && !convert.HasGateways(n):
 			continue
 		case e.Host:
 			u.Gateways++

@@ -128,7 +128,7 @@ func (s *state) protections() map[string]Protection {
 		if !n.Metadata {
 			add(Protection{Kind: NoMetadata, Subject: id, Network: n.Name, Value: on})
 		}
-		if !n.Encrypted || n.Docker != nil { // hosts are not on the networks that Docker creates
+		if !convert.BlocksSubnets(n) {
 			continue
 		}
 		for _, subnet := range n.Subnets {

@@ -66,8 +66,12 @@ func (s *Service) snapshot(ctx context.Context, worlds map[string]*policy.World)
 	out := &hostSnapshot{Snapshot: coverage.Snapshot{Worlds: map[string]*policy.World{}}}
 	policed := map[string]bool{}
 	for id, w := range worlds {
-		out.Worlds[s.Cluster.Tables().Network(id).GetName()] = w
+		n := s.Cluster.Tables().Network(id)
+		out.Worlds[n.GetName()] = w
 		policed[id] = true
+		if convert.InBridgeMode(n) {
+			out.HostOnly = append(out.HostOnly, n.Name)
+		}
 	}
 	var docker []netpolicy.DockerContainer
 	listed := false

@@ -24,6 +24,10 @@ func (s *Service) showNetworks() (out []*overlaydv1.ClusterNetwork) {
 }
 
 func (s *Service) showNetwork(n *statev1.Network) *overlaydv1.ClusterNetwork {
+	mode := ""
+	if convert.InBridgeMode(n) {
+		mode = "bridge"
+	}
 	return &overlaydv1.ClusterNetwork{
 		Id:               n.Id,
 		Name:             n.Name,
@@ -40,6 +44,7 @@ func (s *Service) showNetwork(n *statev1.Network) *overlaydv1.ClusterNetwork {
 		Encrypted:        n.Encrypted,
 		ServiceAddresses: n.ServiceAddresses,
 		DockerName:       n.Docker.GetName(),
+		DockerMode:       mode,
 		Ingress:          n.Ingress,
 	}
 }
@@ -122,6 +127,10 @@ func (s *Service) UpdateNetwork(ctx context.Context, req *overlaydv1.UpdateNetwo
 	update := &statev1.UpdateNetwork{Id: n.Id, Metadata: req.Metadata, FloodRate: req.FloodRate}
 	if req.GetServiceAddresses() != n.ServiceAddresses { // a no-op must not finish an upgrade
 		update.ServiceAddresses = req.ServiceAddresses
+	}
+	if update.ServiceAddresses != nil && n.Docker != nil && n.Docker.Swarm == "" {
+		return nil, api.Errorf(api.Refused, "", "Docker created network %s, so this setting cannot change: remove the network in Docker, "+
+			"and create it again; it has service addresses unless it has the driver option overlayd.mode=bridge", n.Name)
 	}
 	if req.Internal != nil {
 		update.WayOut = new(!*req.Internal)

@@ -12,6 +12,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
 	"github.com/overlayd/overlayd/cmd/internal/docker/plugin"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep/link"
@@ -48,11 +49,22 @@ func (d Driver) Connect(ctx context.Context, id, device, netns string) (netip.Ad
 	return resolver, err
 }
 
-// TakesMulticast gives the route to the container's first network that wants it.
-func (d Driver) TakesMulticast(id, netns string) bool {
+// GroupRoutes gives each route to the container's first network that wants it.
+func (d Driver) GroupRoutes(id, netns string) (routes []netip.Prefix) {
+	if d.isFirst(id, netns, routesMulticast) {
+		routes = append(routes, netip.MustParsePrefix("224.0.0.0/4"))
+	}
+	if d.isFirst(id, netns, routesBroadcast) {
+		routes = append(routes, netip.MustParsePrefix("255.255.255.255/32"))
+	}
+	return routes
+}
+
+// isFirst reports whether an endpoint is its container's only one on the networks that wants selects.
+func (d Driver) isFirst(id, netns string, wants func(*statev1.Network) bool) bool {
 	takes := false
 	for _, r := range d.networks.Agent.Table.All() {
-		if !r.Handover || r.Vacated() || r.NetNS != netns || !routesMulticast(d.tables().Network(r.Network)) {
+		if !r.Handover || r.Vacated() || r.NetNS != netns || !wants(d.tables().Network(r.Network)) {
 			continue
 		}
 		if r.ID != id && r.Key != id {
@@ -90,7 +102,11 @@ func (d Driver) AcceptNetwork(ctx context.Context, n *dockerapi.Network) error {
 	if err := d.networks.Cluster.Fresh(ctx); err != nil {
 		return fmt.Errorf("a new network needs the managers of the cluster: %s", convert.ErrorText(convert.APIError(err)))
 	}
-	if err := Conflict(d.tables(), n.Subnets()); err != nil {
+	if wantsBridgeMode(n) {
+		if err := d.networks.acceptBridgeMode(ctx, n); err != nil {
+			return err
+		}
+	} else if err := Conflict(d.tables(), n.Subnets()); err != nil {
 		return fmt.Errorf("%w; for a second name of an existing network, add --ipam-driver overlayd", err)
 	}
 	return d.networks.Note(n.ID, nil)
@@ -118,14 +134,18 @@ func (d Driver) await(ctx context.Context, id string) (network string, err error
 }
 
 // AssignedNetwork returns the ID of the cluster's network if Docker assigns the addresses on this engine, and otherwise "".
-func (d Driver) AssignedNetwork(ctx context.Context, id string) (string, error) {
+func (d Driver) AssignedNetwork(ctx context.Context, id string) (network string, err error) {
 	d.networks.mu.Lock()
 	_, waiting := d.networks.assigned[id]
 	d.networks.mu.Unlock()
-	if n := CreatedFrom(d.tables().Networks(), id); n != nil || !waiting {
-		return n.GetId(), nil
+	network = CreatedFrom(d.tables().Networks(), id).GetId()
+	if network == "" && waiting {
+		network, err = d.await(ctx, id)
 	}
-	return d.await(ctx, id)
+	if network != "" {
+		d.networks.awaitArrival(ctx, id, network)
+	}
+	return network, err
 }
 
 // LeaseAssigned adds an endpoint whose addresses Docker has assigned.

@@ -16,6 +16,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/agent/endpoint"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
+	"github.com/overlayd/overlayd/cmd/internal/docker/subnets"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
@@ -32,6 +33,7 @@ const otherSwarmTime = 30 * time.Second
 type Config struct {
 	Cluster *controlplane.Node
 	Agent   *agent.Agent
+	Subnets *subnets.Surveyor
 	// ClampBridge lowers the MSS of the connections through a bridge.
 	ClampBridge func(device string)
 	// Wake makes the reconciler list the engine's networks.
@@ -47,13 +49,14 @@ type Networks struct {
 	mu       sync.Mutex
 	assigned map[string]adoption  // by Docker's ID: networks that wait for the cluster
 	waiting  map[string]time.Time // by Docker's ID: since when a network waits for its predecessor
+	arrivals map[string]arrival   // by Docker's ID: new networks in bridge mode that have had no container yet
 	copies   map[string]string    // original network ID by the ID of its copy
 	bridge   string               // device of Docker's gateway bridge; "" = not known
 }
 
 // NewNetworks returns a Networks that knows no network yet.
 func NewNetworks(cfg Config) *Networks {
-	return &Networks{Config: cfg, assigned: map[string]adoption{}, waiting: map[string]time.Time{}}
+	return &Networks{Config: cfg, assigned: map[string]adoption{}, waiting: map[string]time.Time{}, arrivals: map[string]arrival{}}
 }
 
 var errUpgrade = errors.New("networks that Docker creates need a finished upgrade: " +
@@ -78,6 +81,7 @@ func (p *Networks) Remember(known []*statev1.Network, there []dockerapi.Network)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	maps.DeleteFunc(p.assigned, func(_ string, a adoption) bool { return time.Since(a.at) > 2*ResyncEvery })
+	maps.DeleteFunc(p.arrivals, func(_ string, a arrival) bool { return time.Since(a.accepted) > ResyncEvery })
 	p.copies = map[string]string{}
 	for _, n := range there {
 		if origin := n.Labels[LabelOrigin]; CreatedFrom(known, origin) != nil {

@@ -22,13 +22,15 @@ const (
 	optionMTU = "com.docker.network.driver.mtu"
 	// optionMulticast, if it is false, leaves multicast to the container's default route.
 	optionMulticast = "overlayd.multicast-route"
+	// optionMode, with the value modeBridge, makes a network behave like one of Docker's bridge driver.
+	optionMode, modeBridge = "overlayd.mode", "bridge"
 	// LabelOrigin marks the copy of a Docker network on another engine. Its value is the ID of the original.
 	LabelOrigin = "overlayd.origin"
 )
 
 // settingsOf converts the subnets and options of a Docker network. The options mean what they mean for Docker's overlay.
 func settingsOf(n *dockerapi.Network) (*statev1.CreateNetwork, error) {
-	create := &statev1.CreateNetwork{ServiceAddresses: true, WayOut: !n.Internal}
+	create := &statev1.CreateNetwork{ServiceAddresses: !wantsBridgeMode(n), WayOut: !n.Internal}
 	subnets := n.Subnets()
 	for i, s := range subnets {
 		if slices.ContainsFunc(subnets[:i], func(o netip.Prefix) bool { return o.Addr().Is4() == s.Addr().Is4() }) {
@@ -48,6 +50,13 @@ func settingsOf(n *dockerapi.Network) (*statev1.CreateNetwork, error) {
 			if value := n.Options[key]; value != "true" && value != "false" {
 				return nil, fmt.Errorf("the option %s=%.32q is not usable: give true or false", key, value)
 			}
+		case optionMode:
+			if value := n.Options[key]; value != modeBridge {
+				return nil, fmt.Errorf("the option %s=%.32q is not usable: give %s, or remove it", key, value, modeBridge)
+			}
+			if n.Options[dockerapi.StackOption] != "" || n.Scope == dockerapi.ScopeSwarm {
+				return nil, errModeInSwarm
+			}
 		case optionMTU:
 			size, err := overlayMTU(n.Options[key], create.Encrypted)
 			if err != nil {
@@ -56,12 +65,17 @@ func settingsOf(n *dockerapi.Network) (*statev1.CreateNetwork, error) {
 			}
 			create.Mtu = uint32(size)
 		default:
-			return nil, fmt.Errorf("the driver option %.64q is unknown: remove it; overlayd knows encrypted, %s and %s",
-				key, optionMTU, optionMulticast)
+			return nil, fmt.Errorf("the driver option %.64q is unknown: remove it; overlayd knows encrypted, %s, %s and %s",
+				key, optionMode, optionMTU, optionMulticast)
 		}
 	}
 	return create, nil
 }
+
+func wantsBridgeMode(n *dockerapi.Network) bool { return n.Options[optionMode] == modeBridge }
+
+var errModeInSwarm = errors.New("a Swarm's network cannot have the option " + optionMode + ", because the Swarm resolves its names " +
+	"and may assign the addresses that the hosts would need: remove it; for names that resolve to tasks, set endpoint_mode: dnsrr")
 
 // overlayMTU takes the MTU of the underlay, as Docker's overlay does. 0 = derive it.
 func overlayMTU(text string, encrypted bool) (mtu.OverlayMTU, error) {
@@ -83,12 +97,17 @@ func routesMulticast(n *statev1.Network) bool {
 	return n != nil && convert.IPv4Subnet(n).IsValid() && !slices.Contains(n.Docker.GetOptions(), optionMulticast+"=false")
 }
 
+// routesBroadcast reports whether the containers of a network send to 255.255.255.255 on it by default. n may be nil.
+func routesBroadcast(n *statev1.Network) bool {
+	return convert.InBridgeMode(n) && convert.IPv4Subnet(n).IsValid()
+}
+
 // OriginID returns the ID under which the cluster has a Docker network.
 func OriginID(n *dockerapi.Network) string { return cmp.Or(n.Labels[LabelOrigin], n.ID) }
 
 // originOf returns what other engines need to copy a network.
 func originOf(n *dockerapi.Network, swarm string) (*statev1.DockerNetwork, error) {
-	o := &statev1.DockerNetwork{Id: OriginID(n), Name: n.Name, Swarm: swarm}
+	o := &statev1.DockerNetwork{Id: OriginID(n), Name: n.Name, Swarm: swarm, BridgeMode: wantsBridgeMode(n)}
 	if swarm != "" { // the Swarm creates the network on each engine, so only the driver's own setting has to be stored
 		if n.Options[optionMulticast] == "false" {
 			o.Options = []string{optionMulticast + "=false"}
@@ -158,18 +177,33 @@ func nameFor(o *statev1.DockerNetwork, taken func(string) bool) string {
 // Conflict says why the cluster cannot have these subnets.
 func Conflict(t *state.Replica, subnets []netip.Prefix) error {
 	const fix = "choose another one with --subnet (in a Compose or stack file: ipam.config)"
+	_, overlap := overlapInCluster(t, subnets)
+	if overlap == nil {
+		return nil
+	}
+	if _, isNetwork := errors.AsType[networkOverlap](overlap); isNetwork {
+		return fmt.Errorf("%w: use that network, or %s", overlap, fix)
+	}
+	return fmt.Errorf("%w: %s", overlap, fix)
+}
+
+// networkOverlap is the error for a subnet that a network of the cluster has.
+type networkOverlap struct{ error }
+
+// overlapInCluster returns the first subnet that overlaps with a network or contains a node, and says with which.
+func overlapInCluster(t *state.Replica, subnets []netip.Prefix) (netip.Prefix, error) {
 	for _, s := range subnets {
 		for _, n := range t.Networks() {
 			if slices.ContainsFunc(convert.Prefixes(n.Subnets), s.Overlaps) {
-				return fmt.Errorf("the subnet %v overlaps with network %s of the cluster: use that network, or %s",
-					s, cmp.Or(n.Docker.GetName(), n.Name), fix)
+				name := cmp.Or(n.Docker.GetName(), n.Name)
+				return s, networkOverlap{fmt.Errorf("the subnet %v overlaps with network %s of the cluster", s, name)}
 			}
 		}
 		for _, n := range t.Nodes() {
 			if slices.ContainsFunc(state.Addresses(n), s.Contains) {
-				return fmt.Errorf("the subnet %v contains the address of host %s: %s", s, n.Name, fix)
+				return s, fmt.Errorf("the subnet %v contains the address of host %s", s, n.Name)
 			}
 		}
 	}
-	return nil
+	return netip.Prefix{}, nil
 }

@@ -146,8 +146,10 @@ func (p *Plugin) join(ctx context.Context, in *joinRequest) (any, error) {
 	if resolver.IsValid() {
 		routes = append(routes, onLinkRoute(netip.PrefixFrom(resolver, resolver.BitLen())))
 	}
-	if c, ok := p.cluster.(multicaster); ok && c.TakesMulticast(id, in.SandboxKey) {
-		routes = append(routes, onLinkRoute(multicastGroups))
+	if c, ok := p.cluster.(groupRouter); ok {
+		for _, to := range c.GroupRoutes(id, in.SandboxKey) {
+			routes = append(routes, onLinkRoute(to))
+		}
 	}
 	if len(routes) > 0 {
 		out["StaticRoutes"] = routes
@@ -155,13 +157,11 @@ func (p *Plugin) join(ctx context.Context, in *joinRequest) (any, error) {
 	return out, nil
 }
 
-// multicastGroups needs a route, because the default route leads to Docker's own bridge. IPv6 has such a route on each interface.
-var multicastGroups = netip.MustParsePrefix("224.0.0.0/4")
-
-// multicaster is a Cluster whose networks carry multicast.
-type multicaster interface {
-	// TakesMulticast reports whether a connected endpoint gets its container's route to multicastGroups. The engine fails on a second one.
-	TakesMulticast(endpoint, netns string) bool
+// groupRouter is a Cluster whose networks carry multicast and broadcast. Those need routes, because the default route leads to Docker's
+// own bridge. IPv6 has such a route on each interface.
+type groupRouter interface {
+	// GroupRoutes returns the destinations that a connected endpoint gets routes for. The engine fails on a container's second route to one.
+	GroupRoutes(endpoint, netns string) []netip.Prefix
 }
 
 func onLinkRoute(to netip.Prefix) map[string]any {

@@ -183,6 +183,14 @@ func (a *applier) applyEngine(ctx context.Context, s *snapshot, c *engineChanges
 			a.failNetwork(n.Docker.Name, a.Engine.CreateNetwork(ctx, driver.CopyOf(n, a.Plugin)))
 		}
 	}
+	soon, cancel := context.WithTimeout(ctx, reportTime)
+	defer cancel()
+	for _, n := range c.gateways {
+		if err := a.Agent.IPAM.LeaseGateway(soon, n); err != nil && a.Cluster.Tables().Network(n.Id) != nil {
+			a.failNetwork(n.Docker.Name, fmt.Errorf("this host does not reach the containers, since it got no address on the network: %s",
+				convert.ErrorText(convert.APIError(err))))
+		}
+	}
 }
 
 // retire removes the copy of a network that has left the cluster. If stopped containers need it, the network comes back.

@@ -12,6 +12,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/docker/driver"
 	"github.com/overlayd/overlayd/cmd/internal/docker/inventory"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/state"
 )
 
 // planNames gives each endpoint of the engine the names and the health of its container.
@@ -49,6 +50,7 @@ func planReport(s *snapshot, c *changes, r localEndpoint, x *inventory.Container
 			return
 		}
 		want = describe(x, at.Services, e.Container)
+		addOwnNames(s, x, &at)
 	case !s.host.listed: // the list of containers is incomplete
 		return
 	case !r.Handover: // the endpoint may not be Docker's
@@ -63,6 +65,29 @@ func planReport(s *snapshot, c *changes, r localEndpoint, x *inventory.Container
 	}
 	if !slices.Equal(at.Aliases, e.Aliases) || !proto.Equal(want, e.Container) {
 		c.reports = append(c.reports, report{e.Id, at.Aliases, want})
+	}
+}
+
+// addOwnNames adds the names of a container that only the cluster's directory needs. Policies do not select by them on this host.
+func addOwnNames(s *snapshot, x *inventory.Container, at *inventory.Attachment) {
+	names := []string{x.ShortID} // its default host name
+	switch {
+	case s.rules < convert.ServiceRules: // without a description of the container, listings would show the ID as an alias
+		return
+	case x.Task != "" && !s.hasNAT: // the Swarm resolves the names of tasks, but its gossip does not pass NAT
+		return
+	case x.Task != "":
+		names = append(names, strings.ToLower(x.Name))
+	}
+	for _, name := range names {
+		switch {
+		case !state.IsAlias(name) || slices.Contains(at.Aliases, name):
+		case len(at.Aliases) == inventory.MostNames:
+			at.Unusable = append(slices.Clone(at.Unusable), name)
+		default:
+			at.Aliases = append(slices.Clone(at.Aliases), name)
+			slices.Sort(at.Aliases)
+		}
 	}
 }
 

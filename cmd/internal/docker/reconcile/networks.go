@@ -34,6 +34,9 @@ func planEngineNetworks(s *snapshot, c *changes) {
 			if needed {
 				c.engine.copy = append(c.engine.copy, n)
 			}
+			if needsGateway(s, n) {
+				c.engine.gateways = append(c.engine.gateways, n)
+			}
 		}
 	}
 	c.engine.published = published.Plan(own)
@@ -67,6 +70,15 @@ func needsCopy(s *snapshot, n *statev1.Network) (bool, error) {
 		}
 	}
 	return needed, nil
+}
+
+// needsGateway reports whether this host has to take an address on a network in bridge mode. It does so only when its engine has the
+// network, because the host that has created it takes that as the proof.
+func needsGateway(s *snapshot, n *statev1.Network) bool {
+	if !convert.InBridgeMode(n) || s.engine.gateways[n.Id] {
+		return false
+	}
+	return slices.ContainsFunc(s.engine.networks, func(o dockerapi.Network) bool { return driver.OriginID(&o) == n.Docker.Id })
 }
 
 // planSwarmNetworks adopts the networks of a Swarm, and removes those that it has lost once their tasks have stopped.

@@ -20,6 +20,7 @@ import (
 type snapshot struct {
 	driver   string // the name of the daemon's own plugin
 	rules    uint32 // the cluster version
+	hasNAT   bool   // a node is behind NAT
 	networks []*statev1.Network
 	role     dockerapi.Swarm // as last read; zero = unknown
 
@@ -68,6 +69,8 @@ type engineState struct {
 	plugin   bool // dockerapi.NetDriver is enabled
 	port     int  // see Config.ExclusivePort
 	egress   bool // a container is on a network with egress
+	// gateways says whether this host has its gateway interface, by the ID of a network in bridge mode.
+	gateways map[string]bool
 }
 
 // swarmState is what a manager of a Swarm knows.
@@ -118,11 +121,12 @@ type changes struct {
 	conflicts failures // problems that need an operator
 }
 
-// engineChanges need no leader, except that retiring may adopt.
+// engineChanges need no leader, except for gateway interfaces, and that retiring may adopt.
 type engineChanges struct {
 	published *published.Changes
 	reserve   []netip.Prefix // all subnets that Docker's IPAM must skip
 	copy      []*statev1.Network
+	gateways  []*statev1.Network  // networks in bridge mode that this engine has, and on which the host lacks an address
 	retire    []dockerapi.Network // copies of networks that have left the cluster
 	refuse    []dockerapi.Network // networks that name dockerapi.NetDriver, which cannot create them
 }

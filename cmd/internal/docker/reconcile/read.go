@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/cmd/internal/agent/endpoint"
+	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
 	"github.com/overlayd/overlayd/cmd/internal/docker/inventory"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
@@ -75,13 +76,22 @@ func (r *Reconciler) readMesh(_ context.Context, p *pass) error {
 func (r *Reconciler) readEngine(ctx context.Context, p *pass) error {
 	there, err := r.Engine.Networks(ctx)
 	if err != nil {
+		r.Subnets.Forget()
 		return errNoEngine
 	}
+	r.Subnets.Remember(there)
 	r.sharedGateway.Store(sharesGateway(there))
 	p.engine = &engineState{networks: there, plugin: r.Engine.HasPlugin(ctx, dockerapi.NetDriver), port: int(r.ExclusivePort())}
 	p.engine.egress = slices.ContainsFunc(r.Agent.Table.All(), func(x *endpoint.Record) bool {
 		return x.Handover && r.Cluster.Tables().Network(x.Network).GetWayOut()
 	})
+	self, _ := r.Cluster.Self()
+	p.engine.gateways = map[string]bool{}
+	for _, n := range p.networks {
+		if convert.InBridgeMode(n) {
+			p.engine.gateways[n.Id] = slices.ContainsFunc(r.Cluster.Tables().Endpoints(n.Id, self), (*statev1.Endpoint).GetHost)
+		}
+	}
 	return nil
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/docker/driver"
 	"github.com/overlayd/overlayd/cmd/internal/docker/inventory"
 	"github.com/overlayd/overlayd/cmd/internal/docker/marks"
+	"github.com/overlayd/overlayd/cmd/internal/docker/subnets"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/internal/diagnosis/health"
@@ -71,6 +72,7 @@ type Config struct {
 type Reconciler struct {
 	Config
 	Inventory *inventory.Inventory
+	Subnets   *subnets.Surveyor
 	// Observe gets the engine's events too, and must not block. Set it before Run, or leave it nil.
 	Observe func(dockerapi.Event)
 
@@ -117,9 +119,11 @@ func New(cfg Config) *Reconciler {
 	r.Inventory = inventory.New(cfg.Engine, r.wakeContainers)
 	r.Inventory.Labels.Expect = cfg.Agent.Policies.ExpectLabels
 	cfg.Agent.Policies.OnActivation(r.host.Notify)
+	r.Subnets = subnets.New(cfg.Cluster, cfg.Engine)
 	r.adopted = driver.NewNetworks(driver.Config{
 		Cluster:     cfg.Cluster,
 		Agent:       cfg.Agent,
+		Subnets:     r.Subnets,
 		ClampBridge: cfg.Clamp,
 		Wake:        r.wakeNetworks,
 		Log:         cfg.Log,
@@ -137,6 +141,7 @@ func (r *Reconciler) InSwarm() bool { return r.role.Load().Member() }
 func (r *Reconciler) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
+	r.Cluster.SetDockerHost(r.Subnets) // not before, because Run waits until Docker is installed
 	w := r.Cluster.WatchWithoutEndpoints()
 	defer w.Close()
 	running.Go(func() { r.Inventory.Run(ctx) })
@@ -254,7 +259,7 @@ func (r *Reconciler) reportFailures(s scope, failed failures, since map[*health.
 // reconcile runs one pass, if this host is in a cluster. read is false if the engine has not answered.
 func (r *Reconciler) reconcile(ctx context.Context, s scope, p *pass) (_ failures, read bool) {
 	t := r.Cluster.Tables()
-	p.snapshot = snapshot{driver: r.Plugin, rules: t.Rules(), role: *r.role.Load()}
+	p.snapshot = snapshot{driver: r.Plugin, rules: t.Rules(), hasNAT: t.HasNAT(), role: *r.role.Load()}
 	if self, _ := r.Cluster.Self(); self == "" || t.Index() == 0 {
 		return nil, true
 	}
