@@ -138,6 +138,7 @@ func (m *member) mux() http.Handler {
 	mux.Handle(forMembers(peerv1connect.NewRulesServiceHandler(s, limit, peer.OnlyFinished())))
 	mux.Handle(forMembers(peerv1connect.NewSealServiceHandler(s, limit)))
 	mux.Handle(forMembers(peerv1connect.NewSwarmNodeServiceHandler(swarmService{m.node}, limit)))
+	mux.Handle(forMembers(peerv1connect.NewVolumeServiceHandler(s, limit, peer.OnlyFinished())))
 	mux.Handle(forMembers(m.peers.GoBetweenHandler()))
 	mux.Handle(forMembers("GET "+sourcePath, http.HandlerFunc(serveSource)))
 	mux.Handle(forMembers("GET "+callBackPath, http.HandlerFunc(m.serveCallBack)))

@@ -81,6 +81,7 @@ type Conn struct {
 	peerv1connect.SwarmNodeServiceClient
 	peerv1connect.HistoryServiceClient
 	peerv1connect.DockerHostServiceClient
+	peerv1connect.VolumeServiceClient
 	client *http.Client
 	url    string
 }
@@ -97,7 +98,8 @@ func newConn(t http.RoundTripper, host string) Conn {
 		peerv1connect.NewBenchServiceClient(c, url, connect.WithReadMaxBytes(MaxRequest)),
 		peerv1connect.NewSwarmNodeServiceClient(c, url, connect.WithReadMaxBytes(MaxAnswer)),
 		peerv1connect.NewHistoryServiceClient(c, url, limit),
-		peerv1connect.NewDockerHostServiceClient(c, url, limit), c, url,
+		peerv1connect.NewDockerHostServiceClient(c, url, limit),
+		peerv1connect.NewVolumeServiceClient(c, url, limit), c, url,
 	}
 }
 
