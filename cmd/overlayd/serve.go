@@ -332,6 +332,7 @@ func (p *process) setUpNode() {
 	n.engine = p.cfg.Docker.Engine
 	if p.member != nil {
 		p.member.cp.SetReporter(n.reportForPeer)
+		p.member.cp.SetVolumes(n.volumes().Answer)
 		p.member.cp.SetFigures(n.statistics)
 		p.member.cp.SetFlows(n.flows)
 		p.member.cp.SetLister(n.listForPeer)

@@ -11,7 +11,9 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/pathprobe"
+	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/collect"
+	"github.com/overlayd/overlayd/cmd/internal/doctor/volumes"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/diagnosis/hostfacts"
@@ -95,6 +97,15 @@ func (n *node) collectOptions() collect.Options {
 	return o
 }
 
+// volumes returns the collector for the data of containers that share a name. It needs n.member.
+func (n *node) volumes() *volumes.Collector {
+	c := &volumes.Collector{Cluster: n.member.cp}
+	if n.engine != "" {
+		c.Engine = dockerapi.New(n.engine)
+	}
+	return c
+}
+
 // daemonFacts is the collector for what only the daemon knows.
 func (n *node) daemonFacts(ctx context.Context, e examination) *facts.Daemon {
 	var (
@@ -114,6 +125,7 @@ func (n *node) daemonFacts(ctx context.Context, e examination) *facts.Daemon {
 	}
 	if test && n.member != nil {
 		work.Go(func() { containers = n.member.explains.Inspect(ctx) })
+		work.Go(func() { d.SharedNames = n.volumes().Collect(ctx) })
 	}
 	askCluster := func() { n.member.addClusterFacts(ctx, d, test) }
 	d.Paths = n.tun.Paths()

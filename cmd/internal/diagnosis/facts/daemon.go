@@ -44,6 +44,8 @@ type Daemon struct {
 	Events    []Event    `json:",omitempty"` // oldest first
 	Resolvers []Resolver `json:",omitempty"`
 	Pools     []Pool     `json:",omitempty"`
+	// SharedNames leaves out the names whose containers on this host certainly have no local data. It is empty in a quick snapshot.
+	SharedNames []SharedName `json:",omitempty"`
 }
 
 // Cause is a problem and its fix. Its texts may contain the placeholders of package merge.

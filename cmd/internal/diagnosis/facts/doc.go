@@ -5,7 +5,7 @@
 //   - sites.go: the devices behind which a host has containers
 //   - evidence.go: what the kernel has dropped
 //   - attempts.go: the connections and lookups of containers, and which of them count as failed
-//   - daemon.go: what only overlayd knows
+//   - daemon.go: what only overlayd knows; volumes.go: the data of containers that share a name
 //   - tunnels.go: the overhead of tunnels, and what their containers send
 //   - withhold.go: what a worker may not learn of another host
 //   - file.go: saving and loading; older.go: what differs in the files of older releases
