@@ -29,7 +29,7 @@ func InContainer(place string) bool {
 // OfContainer reports whether a rule has found a fault in or at single containers.
 func OfContainer(f *overlaydv1.Finding) bool {
 	where := f.Arguments["where"]
-	return InContainer(where) || strings.HasPrefix(f.Check, "container_")
+	return InContainer(where) || strings.HasPrefix(f.Check, "container_") || cause.Of(f).ID.Is(cause.SplitData)
 }
 
 // OutcomeText words a key of Attempts.outcomes, so that it can follow a number.

@@ -12,6 +12,7 @@
 //	{unexamined}  a hint if the firewall of a node has not been read
 //
 // attempts.go joins what several nodes have seen of one failing connection, and reduces a response to one container.
+// split_data.go keeps one finding for a name that several nodes report.
 //
 // The package makes no system calls and starts no goroutines.
 package merge

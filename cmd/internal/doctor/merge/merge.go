@@ -52,7 +52,7 @@ func Reports(reports ...*peerv1.Report) []*overlaydv1.Finding {
 		}
 		out = append(out, c.Finding)
 	}
-	out = unite(withoutAnswered(slices.Concat(out, early, late)))
+	out = unite(oncePerName(withoutAnswered(slices.Concat(out, early, late))))
 	slices.SortStableFunc(out, func(a, b *overlaydv1.Finding) int { return cmp.Compare(scopeOf(a), scopeOf(b)) })
 	api.SortFindings(out)
 	return out
@@ -74,7 +74,7 @@ func scopeOf(f *overlaydv1.Finding) scope {
 		return deadDaemon
 	case IsAboutAttempts(f):
 		return unknownPlace
-	case f.Arguments["where"] != "", strings.HasPrefix(f.Check, "container_"):
+	case f.Arguments["where"] != "", OfContainer(f):
 		return someContainers
 	}
 	return wholeHost

@@ -28,6 +28,7 @@ const (
 	remaining               // losses that no rule has claimed
 	last                    // what any other finding may explain
 	tried                   // failing attempts, of which the other findings may be the causes
+	stored                  // where containers keep their data; it follows the attempts, so that none is blamed on it
 	past                    // what is over
 )
 
