@@ -44,7 +44,8 @@ var suites = []suite{
 		"cmd/internal/agent", "cmd/internal/cni", "cmd/internal/discovery", "cmd/internal/docker", "internal/netfilter",
 	}},
 	{target: "e2e", packages: "./bench/internal/compose", folders: []string{
-		"cmd/internal/agent", "cmd/internal/discovery", "cmd/internal/docker", "vtep/hostnet",
+		"cmd/internal/agent", "cmd/internal/discovery", "cmd/internal/docker", "docs/reference/compose.md", "internal/netfilter",
+		"vtep/hostnet", "vtep/internal/egress",
 	}},
 	{target: "e2e", packages: "./bench/internal/course", folders: []string{"cmd/internal/learn", "internal/lab"}},
 	{target: "e2e", packages: "./bench/internal/diagnosis", folders: []string{
