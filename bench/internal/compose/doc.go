@@ -9,6 +9,7 @@
 //	observations_test.go  what is compared, and its result on the bridge
 //	differences_test.go   what may differ, tied to the table in docs/reference/compose.md
 //	judge_test.go         the verdict
+//	programs_test.go      PostgreSQL, RabbitMQ and Redis Sentinel, each with a file of its own
 //
 // To accept a difference, add it to differences_test.go, and give it a row with a workaround in that table.
 package compose
