@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
@@ -65,6 +66,13 @@ func TestShadowedRoute(t *testing.T) {
 	} {
 		if got := ShadowedRoute(netip.MustParsePrefix(subnet), "ovh-42"); want == "" && got != "" || !strings.Contains(got, want) {
 			t.Errorf("%s: %q is in the way, want %q", subnet, got, want)
+		}
+	}
+	reserved := &netlink.Route{Dst: netOf(netip.MustParsePrefix("10.42.0.255/32")), Type: unix.RTN_UNREACHABLE, Protocol: routeProtocol}
+	linktest.Must(t, netlink.RouteAdd(reserved))
+	for device, conflicts := range map[string]bool{"ovh-42": false, "ovh-*": false, "ovh-4": true, "eth*": true} {
+		if got := ShadowedRoute(netip.MustParsePrefix("10.42.0.0/24"), device); (got != "") != conflicts {
+			t.Errorf("on %s, %q is in the way of a reserved subnet", device, got)
 		}
 	}
 }

@@ -64,8 +64,9 @@ func examples() map[string]*Spec {
 	pool := balance.Pool{Backends: addrs("10.42.0.2", "10.42.0.3"), Members: addrs("10.42.0.2", "10.42.0.3")}
 	tasks := balance.Pool{Backends: addrs("10.254.240.2"), Members: addrs("10.254.240.2")}
 	return map[string]*Spec{
-		"bridged": {Networks: []Network{bridgedExample()}, NoTransit: Families{IPv4: true}, Uplinks: []Uplink{{nets("198.51.100.1/32")[0], 101, 1000}}},
-		"routed":  {Networks: []Network{routed}},
+		"bridged":   {Networks: []Network{bridgedExample()}, NoTransit: Families{IPv4: true}, Uplinks: []Uplink{{nets("198.51.100.1/32")[0], 101, 1000}}},
+		"host_only": {Networks: []Network{{Device: "ovh-4099", Subnets: nets("10.43.0.0/24"), Host: addrs("10.43.0.254"), HostOnly: true}}},
+		"routed":    {Networks: []Network{routed}},
 		"services": {Services: map[uint32]*balance.Services{
 			4096: {Pools: map[balance.Target]balance.Pool{{Address: addrs("10.42.0.100")[0]}: pool}},
 			4097: {Pools: map[balance.Target]balance.Pool{{Address: addrs("10.43.0.100")[0]}: {}}},

@@ -27,3 +27,29 @@ func FuzzNetwork(f *testing.F) {
 		}
 	})
 }
+
+func TestMode(t *testing.T) {
+	for name, c := range map[string]struct {
+		network dockerapi.Network
+		refusal string
+	}{
+		"bridge":                {dockerapi.Network{Options: map[string]string{optionMode: "bridge"}}, ""},
+		"none":                  {dockerapi.Network{}, ""},
+		"empty":                 {dockerapi.Network{Options: map[string]string{optionMode: ""}}, "give bridge"},
+		"misspelt":              {dockerapi.Network{Options: map[string]string{optionMode: "Bridge"}}, "give bridge"},
+		"a task's network":      {dockerapi.Network{Options: map[string]string{optionMode: "bridge", dockerapi.StackOption: "1"}}, "dnsrr"},
+		"as a manager lists it": {dockerapi.Network{Scope: dockerapi.ScopeSwarm, Options: map[string]string{optionMode: "bridge"}}, "dnsrr"},
+	} {
+		create, err := settingsOf(&c.network)
+		if c.refusal != "" {
+			if err == nil || !strings.Contains(err.Error(), c.refusal) {
+				t.Errorf("%s: the error is %v, want one with %q", name, err, c.refusal)
+			}
+			continue
+		}
+		origin, originErr := originOf(&dockerapi.Network{Options: c.network.Options, IPAM: new(dockerapi.IPAM)}, "")
+		if want := name == "bridge"; err != nil || originErr != nil || origin.BridgeMode != want || create.ServiceAddresses == want {
+			t.Errorf("%s: %v, %v, %v, %v", name, create, origin, err, originErr)
+		}
+	}
+}

@@ -218,6 +218,13 @@ func TestEngineNetworks(t *testing.T) {
 			s.engine.networks = append(s.engine.networks, n)
 		}
 	}
+	inBridgeMode := func(then func(*scene)) func(*scene) {
+		return func(s *scene) {
+			created("app")(s)
+			s.networks[len(s.networks)-1].Docker.BridgeMode = true
+			then(s)
+		}
+	}
 	forServices := func(s *scene) {
 		s.engine.plugin = true
 		s.engine.networks = append(s.engine.networks, plan(&s.snapshot).engine.published.Create...)
@@ -237,6 +244,13 @@ func TestEngineNetworks(t *testing.T) {
 		{"port taken", func(s *scene) { s.engine.port, s.role.Cluster.DataPathPort = 4789, 4789 }, "problem ingress"},
 		{"of another engine", created("app"), "copy app [10.9.0.0/24]"},
 		{"of another engine, name taken", created("host"), "conflict docker_network"},
+		{"bridge mode, not here yet", inBridgeMode(func(*scene) {}), "copy app [10.9.0.0/24]"},
+		{"bridge mode, the original", inBridgeMode(local("overlayd", "default", nil)), "gateway app"},
+		{"bridge mode, with an address", inBridgeMode(func(s *scene) {
+			local("overlayd", "default", nil)(s)
+			s.engine.gateways = map[string]bool{"": true}
+		}), ""},
+		{"bridge mode, the copy of a predecessor", inBridgeMode(local("overlayd", "overlayd", map[string]string{driver.LabelOrigin: "y"})), "retire app"},
 		{"of this engine", local("overlayd", "default", nil), "adopt app"},
 		{"second name", local("overlayd", "overlayd", nil), ""},
 		{"copy without an original", local("overlayd", "overlayd", map[string]string{driver.LabelOrigin: "y"}), "retire app"},
@@ -253,5 +267,31 @@ func TestEngineNetworks(t *testing.T) {
 			c.edit(s)
 			s.expect(t, c.want)
 		})
+	}
+}
+
+func TestOwnNames(t *testing.T) {
+	const id = "0123456789ab"
+	var many []string
+	for i := range inventory.MostNames {
+		many = append(many, fmt.Sprintf("n%02d", i))
+	}
+	for name, c := range map[string]struct {
+		cluster snapshot
+		task    string
+		aliases []string
+		want    string
+	}{
+		"a container":        {snapshot{rules: convert.ServiceRules}, "", []string{"web"}, "[0123456789ab web] []"},
+		"unfinished upgrade": {snapshot{rules: convert.ServiceRules - 1}, "", []string{"web"}, "[web] []"},
+		"a task":             {snapshot{rules: convert.ServiceRules}, "x", nil, "[] []"},
+		"a task, with NAT":   {snapshot{rules: convert.ServiceRules, hasNAT: true}, "x", nil, "[0123456789ab web.1.x] []"},
+		"no room":            {snapshot{rules: convert.ServiceRules}, "", many, fmt.Sprint(many, []string{id})},
+	} {
+		at := inventory.Attachment{Aliases: c.aliases}
+		addOwnNames(&c.cluster, &inventory.Container{Name: "Web.1.x", ShortID: id, Task: c.task}, &at)
+		if got := fmt.Sprint(at.Aliases, at.Unusable); got != c.want {
+			t.Errorf("%s: the aliases and the unusable names are %s, want %s", name, got, c.want)
+		}
 	}
 }

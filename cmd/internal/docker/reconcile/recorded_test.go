@@ -216,6 +216,9 @@ func (s *scene) expect(t *testing.T, want string) {
 		for _, n := range e.copy {
 			add("copy", n.Docker.Name, e.reserve)
 		}
+		for _, n := range e.gateways {
+			add("gateway", n.Docker.Name)
+		}
 		for name := range e.published.Problems {
 			add("problem", name)
 		}

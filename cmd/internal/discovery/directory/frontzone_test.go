@@ -1,0 +1,124 @@
+package directory
+
+import (
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/discovery/catalog"
+	"github.com/overlayd/overlayd/cmd/internal/discovery/liveness"
+	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
+	"github.com/overlayd/overlayd/cmd/internal/docker/inventory"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/state"
+	"github.com/overlayd/overlayd/internal/virtualtest"
+)
+
+const shopID = "00000000000000a1"
+
+// shopFront returns the front of a container on the network shop_default, whose engine lists no container.
+func shopFront(t *testing.T, origin *statev1.DockerNetwork) *front {
+	shop := &statev1.Network{
+		Id: shopID, Name: "shop-default", Vni: 42, Subnets: []string{"10.42.0.0/24", "fd00::/64"}, Gateways: []string{"", ""},
+		Index: 1, Created: timestamppb.Now(), Docker: origin,
+	}
+	replica := state.NewReplica()
+	deltas := []*statev1.Delta{{Index: 1, Rules: state.RulesVersion}, {Index: 1, Network: shop}}
+	if _, err := replica.Apply(&statev1.Batch{ClusterId: shopID, Index: 1, Deltas: deltas}); err != nil {
+		t.Fatal(err)
+	}
+	names := catalog.New(liveness.New(func() map[string]bool { return nil }))
+	servers := New(replica, func(string) bool { return false }, names, 0, slog.New(slog.DiscardHandler))
+	f := &front{servers: servers, local: inventory.New(dockerapi.Client{}, func() {})}
+	f.spec.Store(&frontSpec{network: shopID, address: netip.MustParseAddr("10.42.0.9")})
+	return f
+}
+
+// dockerContainer has the addresses 10.42.0.NUMBER and fd00::NUMBER.
+func dockerContainer(number int, name string, services ...string) *statev1.Endpoint {
+	return &statev1.Endpoint{
+		Id: fmt.Sprint(number), Network: shopID, Ips: []string{fmt.Sprint("10.42.0.", number), fmt.Sprint("fd00::", number)},
+		Aliases: append([]string{strings.ToLower(name)}, services...), Container: &statev1.Container{Name: name, Services: services},
+	}
+}
+
+// Docker's server has answered with the containers of its own engine.
+func TestMissingContainers(t *testing.T) {
+	for _, swarm := range []string{"", "s"} {
+		f := shopFront(t, &statev1.DockerNetwork{Id: "n", Name: "shop_default", Swarm: swarm})
+		for _, e := range []*statev1.Endpoint{
+			dockerContainer(2, "shop_web_1", "web"), dockerContainer(130, "shop_web_1", "web"), dockerContainer(131, "shop_web_2", "web"),
+			dockerContainer(3, "db", "db"), dockerContainer(132, "db", "db"),
+			dockerContainer(4, "cache"), dockerContainer(133, "cache"), dockerContainer(134, "other", "cache"),
+		} {
+			f.servers.catalog.Apply(catalog.Change{To: e})
+		}
+		for _, c := range []struct{ name, answer, want string }{
+			{"web", "10.42.0.2", "[10.42.0.130 10.42.0.131]"},
+			{"web.shop_default", "fd00::2", "[fd00::130 fd00::131]"},
+			{"web", "10.42.0.5", "[10.42.0.2 10.42.0.130 10.42.0.131]"}, // the cluster has no names for it yet
+			{"web", "172.18.0.2", "[]"},                                 // on a bridge of the engine
+			{"shop_web_1", "10.42.0.2", "[]"},
+			{"db", "10.42.0.3", "[10.42.0.132]"},
+			{"cache", "10.42.0.4", "[10.42.0.134]"},
+			{"a-link", "10.42.0.2", "[]"},
+		} {
+			if swarm != "" {
+				c.want = "[]"
+			}
+			_, missing := f.Correct(c.name, convert.Addrs([]string{c.answer}))
+			slices.SortFunc(missing, netip.Addr.Compare)
+			if got := fmt.Sprint(missing); got != c.want {
+				t.Errorf("in the Swarm %q, the answer %s for %s lacks %s, want %s", swarm, c.answer, c.name, got, c.want)
+			}
+		}
+	}
+}
+
+func TestReverseName(t *testing.T) {
+	network := func(name string, bridgeMode bool) *statev1.Network {
+		return &statev1.Network{Name: "shop-default", Docker: &statev1.DockerNetwork{Name: name, BridgeMode: bridgeMode}}
+	}
+	web, unusable := dockerContainer(2, "Shop_web_1"), &statev1.Endpoint{Container: &statev1.Container{Name: "a..b"}}
+	for _, c := range []struct{ got, want string }{
+		{reverseName(web, network("Shop_default", true)), "Shop_web_1.Shop_default"},
+		{reverseName(web, network("shop_default", false)), "shop_web_1.shop-default"},
+		{reverseName(web, network(strings.Repeat("x", 64), true)), "shop_web_1.shop-default"},
+		{reverseName(unusable, network("shop_default", true)), ""},
+		{reverseName(nil, network("shop_default", true)), ""},
+	} {
+		if c.got != c.want {
+			t.Errorf("the name is %q, want %q", c.got, c.want)
+		}
+	}
+}
+
+// A lookup waits for the names of a starting container, and for nothing else.
+func TestLookupAwaitsNames(t *testing.T) {
+	virtualtest.Run(t, func(t *testing.T) {
+		f := shopFront(t, &statev1.DockerNetwork{Id: "n", Name: "shop_default"})
+		lookUp := func(name string, wantFound bool, wantTime time.Duration) {
+			t.Helper()
+			start := time.Now()
+			_, found := f.Addresses(netip.Addr{}, name)
+			if took := time.Since(start).Round(100 * time.Millisecond); found != wantFound || took != wantTime {
+				t.Errorf("%s: found is %v after %v, want %v after %v", name, found, took, wantFound, wantTime)
+			}
+		}
+		lookUp("new", false, 0)
+		bare := &statev1.Endpoint{Id: "2", Network: shopID}
+		f.servers.catalog.Apply(catalog.Change{To: bare})
+		lookUp("www.example.org", false, 0)
+		lookUp("missing.shop_default", false, namesTime)
+		time.AfterFunc(time.Second, func() { f.servers.catalog.Apply(catalog.Change{From: bare, To: dockerContainer(2, "new")}) })
+		lookUp("new", true, time.Second)
+		lookUp("missing", false, 0)
+	})
+}
