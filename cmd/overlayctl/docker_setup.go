@@ -323,10 +323,16 @@ func (s *dockerSetup) createBridge(ctx context.Context) error {
 // createWithChosenSubnet reports whether it has created the gateway bridge with a subnet that the daemon has chosen.
 func (s *dockerSetup) createWithChosenSubnet(ctx context.Context, bridge dockerapi.Network) bool {
 	res, err := s.api.ChooseGatewaySubnet(ctx, &overlaydv1.ChooseGatewaySubnetRequest{})
-	if err != nil || res.Subnet == "" {
+	if err != nil {
 		return false
 	}
-	bridge.IPAM = &dockerapi.IPAM{Driver: "default", Config: []dockerapi.Subnet{{Subnet: res.Subnet}}}
+	subnet, err := netip.ParsePrefix(res.Subnet)
+	if err != nil { // it is empty
+		return false
+	}
+	// Docker would take this gateway anyway, but `docker network inspect` shows it only if it is given.
+	pool := dockerapi.Subnet{Subnet: subnet.String(), Gateway: subnet.Addr().Next().String()}
+	bridge.IPAM = &dockerapi.IPAM{Driver: "default", Config: []dockerapi.Subnet{pool}}
 	return s.docker.CreateNetwork(ctx, bridge) == nil
 }
 
