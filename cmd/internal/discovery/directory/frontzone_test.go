@@ -52,7 +52,7 @@ func dockerContainer(number int, name string, services ...string) *statev1.Endpo
 // Docker's server has answered with the containers of its own engine.
 func TestMissingContainers(t *testing.T) {
 	for _, swarm := range []string{"", "s"} {
-		f := shopFront(t, &statev1.DockerNetwork{Id: "n", Name: "shop_default", Swarm: swarm})
+		f := shopFront(t, &statev1.DockerNetwork{Id: "n", Name: "shop_default", Swarm: swarm, BridgeMode: swarm == ""})
 		for _, e := range []*statev1.Endpoint{
 			dockerContainer(2, "shop_web_1", "web"), dockerContainer(130, "shop_web_1", "web"), dockerContainer(131, "shop_web_2", "web"),
 			dockerContainer(3, "db", "db"), dockerContainer(132, "db", "db"),
@@ -66,6 +66,7 @@ func TestMissingContainers(t *testing.T) {
 			{"web", "10.42.0.5", "[10.42.0.2 10.42.0.130 10.42.0.131]"}, // the cluster has no names for it yet
 			{"web", "172.18.0.2", "[]"},                                 // on a bridge of the engine
 			{"shop_web_1", "10.42.0.2", "[]"},
+			{"shop_web_1.shop_default", "10.42.0.2", "[10.42.0.130]"},
 			{"db", "10.42.0.3", "[10.42.0.132]"},
 			{"cache", "10.42.0.4", "[10.42.0.134]"},
 			{"a-link", "10.42.0.2", "[]"},

@@ -142,18 +142,28 @@ func (z zone) missingContainers(from netip.Addr, name string, answer []netip.Add
 		if len(all) == 0 {
 			short, all = name, z.named(n, name)
 		}
-		answered := func(e *statev1.Endpoint) bool { return convert.Overlap(e.Ips, convert.Texts(answer)) }
-		// An engine has one container of a name, so those of other engines are no replicas of it. Compose numbers from 1 on each engine.
-		namesake := func(e *statev1.Endpoint) bool {
-			return strings.EqualFold(e.Container.GetName(), short) && !slices.Contains(e.Container.Services, short)
-		}
-		if slices.ContainsFunc(all, func(e *statev1.Endpoint) bool { return answered(e) && namesake(e) }) {
-			all = slices.DeleteFunc(all, namesake)
+		// A server that admits clients by name resolves their reverse names, so such a name has to lead to all that have it.
+		isReverseName := short != name && convert.InBridgeMode(n)
+		if !isReverseName {
+			all = withoutNamesakes(all, short, answer)
 		}
 		alive, _ := z.byLiveness(all)
 		return slices.DeleteFunc(alive, func(a netip.Addr) bool { return a.Is4() != answer[0].Is4() || slices.Contains(answer, a) })
 	}
 	return nil
+}
+
+// withoutNamesakes removes the containers of a name, if the answer has one. An engine has one container of a name, so those of other
+// engines are no replicas of it. Compose numbers its containers from 1 on each engine.
+func withoutNamesakes(all []*statev1.Endpoint, name string, answer []netip.Addr) []*statev1.Endpoint {
+	hasName := func(e *statev1.Endpoint) bool {
+		return strings.EqualFold(e.Container.GetName(), name) && !slices.Contains(e.Container.GetServices(), name)
+	}
+	answered := convert.Texts(answer)
+	if slices.ContainsFunc(all, func(e *statev1.Endpoint) bool { return hasName(e) && convert.Overlap(e.Ips, answered) }) {
+		return slices.DeleteFunc(all, hasName)
+	}
+	return all
 }
 
 // containers resolves a container name or alias. It omits containers on dead hosts unless there are no others, because
