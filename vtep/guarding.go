@@ -93,7 +93,7 @@ func (v *VTEP) Obstacles() (out []string) {
 	var gateways []firewalls.Gateway
 	var err error
 	for _, n := range v.list.all() {
-		if g := n.sandbox.Gateway(); g != nil {
+		if g := n.sandbox.Gateway(); g != nil && !g.HostOnly {
 			gateways = append(gateways, firewalls.Gateway{Device: g.Device, Subnets: g.Addresses})
 		}
 		if spec := n.routed.Load().Spec(); len(spec.Blocks) > 0 {
