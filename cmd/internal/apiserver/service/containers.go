@@ -52,6 +52,7 @@ func (c Containers) Networks() ([]docker.Network, error) {
 			Gateways:    make([]netip.Addr, len(n.Subnets)),
 			Encrypted:   n.Encrypted,
 			Internal:    !n.WayOut,
+			BridgeMode:  convert.InBridgeMode(n),
 			Unpublished: n.Docker != nil || n.Ingress,
 			Origin:      n.Docker.GetId(),
 		}

@@ -39,6 +39,9 @@ type ConfigFrom struct{ Network string }
 // Settings returns the name of the config-only network of n, or "".
 func (n *Network) Settings() string { return cmp.Or(n.ConfigFrom, new(ConfigFrom)).Network }
 
+// ModeOption is the driver option that makes one of overlayd's networks behave like a bridge.
+const ModeOption = "overlayd.mode"
+
 // EncryptedOption is the driver option that turns encryption on, whatever its value.
 const EncryptedOption = "encrypted"
 

@@ -23,7 +23,7 @@ const (
 	// optionMulticast, if it is false, leaves multicast to the container's default route.
 	optionMulticast = "overlayd.multicast-route"
 	// optionMode, with the value modeBridge, makes a network behave like one of Docker's bridge driver.
-	optionMode, modeBridge = "overlayd.mode", "bridge"
+	optionMode, modeBridge = dockerapi.ModeOption, "bridge"
 	// LabelOrigin marks the copy of a Docker network on another engine. Its value is the ID of the original.
 	LabelOrigin = "overlayd.origin"
 )

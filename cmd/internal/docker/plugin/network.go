@@ -7,6 +7,8 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+
+	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
 )
 
 // devicePrefix is the name prefix of an interface until the engine moves it into a container. The first 12 digits of
@@ -54,6 +56,10 @@ func (p *Plugin) createNetwork(ctx context.Context, in *networkRequest) (any, er
 		if _, asked := in.Options.Generic[optionEncrypted]; asked && !all[i].Encrypted {
 			return nil, fmt.Errorf("network %s of the cluster is not encrypted, and that cannot be changed: "+
 				"leave --opt encrypted out, or make another one: overlayctl network create NAME --encrypted", all[i].Name)
+		}
+		if _, asked := in.Options.Generic[dockerapi.ModeOption]; asked && !all[i].BridgeMode {
+			return nil, fmt.Errorf("network %s of the cluster is not in bridge mode, and that cannot be changed: "+
+				"leave %s out, or leave out --ipam-driver to make another network", all[i].Name, dockerapi.ModeOption)
 		}
 	}
 	return nil, nil
@@ -160,7 +166,7 @@ func (p *Plugin) join(ctx context.Context, in *joinRequest) (any, error) {
 // groupRouter is a Cluster whose networks carry multicast and broadcast. Those need routes, because the default route leads to Docker's
 // own bridge. IPv6 has such a route on each interface.
 type groupRouter interface {
-	// GroupRoutes returns the destinations that a connected endpoint gets routes for. The engine fails on a container's second route to one.
+	// GroupRoutes returns the destinations of a connected endpoint's routes. The engine fails on a container's second route to one.
 	GroupRoutes(endpoint, netns string) []netip.Prefix
 }
 

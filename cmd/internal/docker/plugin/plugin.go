@@ -35,8 +35,9 @@ type Network struct {
 	Subnets  []netip.Prefix // at most one of each family
 	Gateways []netip.Addr   // parallel to Subnets; invalid = none
 
-	Encrypted bool // traffic between hosts is encrypted
-	Internal  bool // no egress
+	Encrypted  bool // traffic between hosts is encrypted
+	Internal   bool // no egress
+	BridgeMode bool // Docker has created it with dockerapi.ModeOption
 
 	Unpublished bool   // a Publisher leaves it alone: Docker has created it, or it is the ingress network
 	Origin      string // ID of the Docker network from which it was created; it outlasts ID
