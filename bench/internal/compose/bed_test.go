@@ -18,7 +18,7 @@ func TestMain(m *testing.M) { rig.Main(m, func() error { return rig.Install("ove
 
 // bed is a switch with hosts.
 type bed struct {
-	t       *testing.T
+	t       testing.TB
 	dir     string    // the working directory of all hosts, so that no file needs copying
 	lan     *rig.Host // the switch, at rig.Gateway
 	booted  int
@@ -30,12 +30,12 @@ type bed struct {
 // host is a machine with the Docker engine that comes first on the PATH.
 type host struct {
 	*rig.Host
-	t      *testing.T
+	t      testing.TB
 	number int         // the last byte of its address
 	daemon *rig.Daemon // nil outside the cluster
 }
 
-func newBed(t *testing.T) *bed {
+func newBed(t testing.TB) *bed {
 	linktest.Need(t, "docker-compose", "nsenter")
 	b := &bed{t: t, dir: rig.MemoryDir(t)}
 	b.lan = rig.Boot(t, rig.Spec{Name: "lan", Dir: b.dir})
@@ -104,7 +104,7 @@ func (h *host) startDaemon() {
 func (h *host) address() string { return fmt.Sprint("192.0.2.", h.number) }
 
 // in returns the host for a subtest, so that a command that fails ends that subtest. The result can only run commands.
-func (h *host) in(t *testing.T) *host {
+func (h *host) in(t testing.TB) *host {
 	view := rig.New(t, h.Spec)
 	view.PID = h.PID
 	return &host{Host: view, t: t, number: h.number}

@@ -10,6 +10,8 @@
 //	differences_test.go   what may differ, tied to the table in docs/reference/compose.md
 //	judge_test.go         the verdict
 //	programs_test.go      PostgreSQL, RabbitMQ and Redis Sentinel, each with a file of its own
+//	mode_test.go          the option with encryption, IPv6, internal networks, policies, NAT, restarts and a Swarm
+//	bench_test.go         what the option costs
 //
 // To accept a difference, add it to differences_test.go, and give it a row with a workaround in that table.
 package compose
