@@ -113,3 +113,7 @@
   meaning: overlayd added, repaired, moved or removed [its chain](../firewalls.md#the-chain-overlayd-forward), for example after a firewall reload.
 - message: cannot update the chain OVERLAYD-FORWARD
   meaning: "`iptables` failed. A FORWARD policy of DROP may then block egress, published ports and the routing mesh."
+- message: some hosts have not checked the subnet of a new network
+  meaning: These hosts are down or do not answer, so a [network in bridge mode](compose.md#the-subnet) was accepted without them. Run `overlayctl doctor --cluster` when they are back.
+- message: a new network has not reached all Docker engines yet
+  meaning: The first container of a network in bridge mode has stopped waiting for the other engines. Run `overlayctl doctor` on the named host before you start the project there.

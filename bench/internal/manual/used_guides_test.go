@@ -150,23 +150,35 @@ func (r *reader) setUpDocker() {
 	r.do(r.hosts[1], regexp.MustCompile(`overlayctl docker setup --token .*`).FindString(printed))
 }
 
+// followDocker starts from the page's project on Docker's bridge, with a table in its database.
 func followDocker(r *reader) {
 	h1, h2 := r.hosts[0], r.hosts[1]
-	r.setUpDocker()
-	r.save("compose.yaml", "Put this `compose.yaml` on both")
-	up := strings.Replace(r.command("docker compose -p"), "docker compose", r.command("docker-compose"), 1)
-	r.do(h1, up)
-	r.check(h2, r.command("docker network ls"), "shop_default")
-	r.do(h2, up)
-	for _, h := range r.hosts {
-		r.check(h, r.command("sudo overlayctl service ls"), "2/2")
-		r.check(h, "timeout --signal KILL 15 "+r.command("docker run --rm"), "Welcome to nginx")
+	compose := func(beginning string) string {
+		return strings.Replace(r.command("docker compose -p shop "+beginning), "docker compose", r.command("docker-compose"), 1)
 	}
+	const psql = "timeout --signal KILL 15 docker run --rm --network shop_default postgres:17 psql -h db -U postgres -c "
+	for _, h := range r.hosts {
+		h.Import("postgres")
+		h.Sh("docker tag postgres postgres:17")
+	}
+	r.save("compose.yaml", "Add the `networks` section")
+	h1.Sh("cd %s; sed '/^networks:/,$d' compose.yaml >bridge.yaml; docker-compose -p shop -f bridge.yaml up -d", h1.Dir)
+	h1.Until(psql + "'create table orders ()'")
+
+	r.setUpDocker()
+	r.do(h1, compose("down")) // the project's name finds its containers and its network, whatever the file says of that
+	r.do(h1, compose("up -d --no-deps db"))
+	r.do(h2, compose("up -d --no-deps web"))
+	for _, h := range r.hosts {
+		r.check(h, "timeout --signal KILL 15 "+r.command("docker run --rm --network shop_default postgres"), "accepting connections")
+		r.check(h, "timeout --signal KILL 15 "+r.command("docker run --rm --network shop_default busybox"), "Welcome to nginx")
+	}
+	r.do(h2, psql+"'select from orders'")
 	r.askDoctor(r.command("sudo overlayctl doctor"))
-	r.talk(func() []container { return []container{replicaOn(h1), replicaOn(h2)} })
+	r.talk(func() []container { return []container{replicaOn(h1, "db"), replicaOn(h2, "web")} })
 
 	r.do(h1, r.command("sudo overlayctl network create"))
-	r.check(h2, r.command("docker network ls"), " blue ")
+	r.check(h2, "docker network ls", " blue ") // the page says that it appears within seconds
 	r.do(h2, r.command("docker run -d"))
 	r.askDoctor(r.command("sudo overlayctl doctor"))
 }
@@ -189,7 +201,7 @@ func followSwarm(r *reader) {
 		r.do(h1, fmt.Sprintf("%s | tee tasks; grep -qE ' %s +Running +Running' tasks", r.command("docker service ps"), h.Name))
 	}
 	r.askDoctor(r.command("sudo overlayctl doctor"))
-	r.talk(func() []container { return []container{replicaOn(h1), replicaOn(h2)} })
+	r.talk(func() []container { return []container{replicaOn(h1, "web"), replicaOn(h2, "web")} })
 	r.do(h1, r.command("overlayctl docker follow"))
 }
 

@@ -46,11 +46,11 @@ func namespaceOn(h *usedHost, name string) container {
 	}
 }
 
-// replicaOn returns the container of the guides' service web on a host.
-func replicaOn(h *usedHost) container {
+// replicaOn returns the container of a service of the guides' project on a host.
+func replicaOn(h *usedHost, service string) container {
 	const format = `{{.NetworkSettings.Networks.shop_default.IPAddress}} {{.NetworkSettings.SandboxKey}}`
-	address, netns, _ := strings.Cut(h.Sh("docker inspect -f '%s' $(docker ps -qf name=shop.web | head -n 1)", format), " ")
-	return container{name: "web", address: address, netns: h.Path(strings.TrimPrefix(netns, "/var")), resolver: "127.0.0.11"}
+	address, netns, _ := strings.Cut(h.Sh("docker inspect -f '%s' $(docker ps -qf name=shop.%s | head -n 1)", format, service), " ")
+	return container{name: service, address: address, netns: h.Path(strings.TrimPrefix(netns, "/var")), resolver: "127.0.0.11"}
 }
 
 // serveEcho returns all TCP and UDP data to its sender, until the test ends.

@@ -52,7 +52,7 @@ func routesPrivateRange(h traits) bool {
 	return strings.HasPrefix(h.VPN, "10.") || strings.HasPrefix(h.ProjectSubnet, "10.")
 }
 
-// knownFaults are the cases in which overlayd does not meet the oracle. docs/reference/nat.md and docker.md describe them.
+// knownFaults are the cases in which overlayd does not meet the oracle. docs/reference/nat.md describes them.
 var knownFaults = []struct {
 	name    string
 	applies func(trial, outcome) bool
@@ -65,9 +65,6 @@ var knownFaults = []struct {
 	}},
 	{"a join does not probe the data path, which a VPN cuts for the advertised address of the LAN", func(tr trial, _ outcome) bool {
 		return tr.guide == "tutorial" && tr.hosts[1].NAT != "" && tr.hosts[1].VPN == fullTunnel
-	}},
-	{"Docker picks a subnet that a bridge of the other host has, and only doctor says so", func(tr trial, o outcome) bool {
-		return tr.guide == "docker" && strings.Contains(o.complaints, "on this host: create it again with another --subnet")
 	}},
 }
 
