@@ -24,23 +24,43 @@ func HasGateways(n *statev1.Network) bool { return n.GetWayOut() && n.Docker == 
 // KeepsGateways reports whether a host has its gateway interface on a network also without a container there.
 func KeepsGateways(n *statev1.Network) bool { return n.GetIngress() || InBridgeMode(n) }
 
+// WithoutGateway says what a host loses without its gateway interface.
+func WithoutGateway(bridgeMode bool) string {
+	if bridgeMode {
+		return "this host does not reach the containers"
+	}
+	return "containers of this host have no egress"
+}
+
 // BlocksSubnets reports whether hosts keep packets for a network's subnets off their default routes, where they would be in clear text.
 // Hosts send none to a network that Docker created, except in bridge mode.
 func BlocksSubnets(n *statev1.Network) bool {
 	return n.GetEncrypted() && (n.Docker == nil || InBridgeMode(n))
 }
 
-// Aliases returns the aliases of an endpoint that users have chosen. It leaves out the short ID of a Docker container.
+// Aliases returns the aliases of an endpoint that outlast its container, for listings and policies. It leaves out what only DNS needs: a
+// Docker container's short ID, and a task's name. If a host name looks like an ID too, both stay.
 func Aliases(e *statev1.Endpoint) []string {
 	c := e.GetContainer()
-	return slices.DeleteFunc(slices.Clone(e.GetAliases()), func(alias string) bool {
-		chosen := c.GetName() == "" || strings.EqualFold(alias, c.GetName()) || slices.Contains(c.GetServices(), alias)
-		return !chosen && len(alias) == ShortIDLength && strings.Trim(alias, "0123456789abcdef") == ""
+	if c.GetName() == "" {
+		return e.GetAliases()
+	}
+	name := strings.ToLower(c.Name)
+	var ids []string
+	for _, alias := range e.Aliases {
+		if IsShortID(alias) && alias != name && !slices.Contains(c.Services, alias) && !slices.Contains(ids, alias) {
+			ids = append(ids, alias)
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(e.Aliases), func(alias string) bool {
+		return len(ids) == 1 && alias == ids[0] || c.Task != "" && alias == name
 	})
 }
 
-// ShortIDLength is the number of digits of a container's ID that Docker makes its default host name.
-const ShortIDLength = 12
+// IsShortID reports whether a name has the form of a container's default host name: the first 12 digits of its ID.
+func IsShortID(name string) bool {
+	return len(name) == 12 && strings.Trim(name, "0123456789abcdef") == ""
+}
 
 // Title returns the name by which users know an endpoint.
 func Title(e *statev1.Endpoint) string {

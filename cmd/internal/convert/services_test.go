@@ -1,21 +1,29 @@
 package convert
 
 import (
-	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
-// Listings show what they showed before the cluster stored short IDs.
+// Listings and policies have the names that they had before the cluster stored short IDs.
 func TestAliases(t *testing.T) {
-	const id, alias, name = "0123456789ab", "aabbccddeeff", "cafecafecafe"
-	e := &statev1.Endpoint{Aliases: []string{id, alias, name, "twelve-chars"}}
-	if got := Aliases(e); len(got) != len(e.Aliases) {
-		t.Errorf("the aliases of another runtime's container are %v", got)
-	}
-	e.Container = &statev1.Container{Name: "CafeCafeCafe", Services: []string{alias}}
-	if got, want := fmt.Sprint(Aliases(e)), fmt.Sprint([]string{alias, name, "twelve-chars"}); got != want || e.Aliases[0] != id {
-		t.Errorf("the aliases are %s, want %s; the endpoint has %v", got, want, e.Aliases)
+	const id, hex = "0123456789ab", "aabbccddeeff"
+	for name, c := range map[string]struct {
+		container    *statev1.Container
+		stored, want []string
+	}{
+		"another runtime":   {nil, []string{id, "web"}, []string{id, "web"}},
+		"Docker":            {&statev1.Container{Name: "web"}, []string{id, "twelve-chars", "web", id}, []string{"twelve-chars", "web"}},
+		"a name like an ID": {&statev1.Container{Name: "AABBCCDDEEFF"}, []string{id, hex}, []string{hex}},
+		"such an alias":     {&statev1.Container{Name: "web", Services: []string{hex}}, []string{id, hex}, []string{hex}},
+		"such a host name":  {&statev1.Container{Name: "web"}, []string{id, hex}, []string{id, hex}},
+		"a task":            {&statev1.Container{Name: "Web.1.x", Task: "x"}, []string{id, "web.1.x"}, nil},
+	} {
+		e := &statev1.Endpoint{Aliases: slices.Clone(c.stored), Container: c.container}
+		if got := Aliases(e); !slices.Equal(got, c.want) || !slices.Equal(e.Aliases, c.stored) {
+			t.Errorf("%s: the aliases are %v, want %v; the endpoint has %v", name, got, c.want, e.Aliases)
+		}
 	}
 }

@@ -151,10 +151,10 @@ func (n *Network) containers() []*endpoint.Record {
 	return slices.DeleteFunc(slices.Clone(n.Records), (*endpoint.Record).Vacated)
 }
 
-// subjectOf gives an endpoint all names that resolve to it. aliases has those of each service.
+// subjectOf gives an endpoint all names that resolve to it, except a short ID. aliases has those of each service.
 func subjectOf(e *statev1.Endpoint, aliases map[string][]string) policy.Subject {
 	s := policy.Subject{ID: e.Id, Name: convert.Title(e), Addresses: convert.Addrs(e.Ips), Host: e.Host || len(convert.Blocks(e)) > 0}
-	s.Names = append(slices.Concat(e.Aliases, e.Container.GetServices()), e.Name, strings.ToLower(e.Container.GetName()))
+	s.Names = append(slices.Concat(convert.Aliases(e), e.Container.GetServices()), e.Name, strings.ToLower(e.Container.GetName()))
 	for _, service := range e.Container.GetServices() {
 		s.Names = append(s.Names, aliases[service]...)
 	}

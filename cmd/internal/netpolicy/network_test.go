@@ -132,3 +132,16 @@ func TestRemedyAllowsThePacket(t *testing.T) {
 		}
 	}
 }
+
+// A short ID is the shortest unique name of many containers, but the next container has another.
+func TestRemedyNamesNoShortID(t *testing.T) {
+	n, p := shop(`{"select":"db","ingress":[]}`), toDB(3)
+	n.Endpoints["3"] = &statev1.Endpoint{
+		Id: "3", Node: "there", Ips: []string{"10.0.0.3"}, Aliases: []string{"0123456789ab", "billing-reports"},
+		Container: &statev1.Container{Name: "billing-reports"},
+	}
+	w := n.World()
+	if remedy := Bridged.Step(w, w.At(p.Dst), policy.Ingress, p).GetRemedy(); !strings.Contains(remedy, `["billing-reports"]`) {
+		t.Error(remedy)
+	}
+}

@@ -68,7 +68,7 @@ func planReport(s *snapshot, c *changes, r localEndpoint, x *inventory.Container
 	}
 }
 
-// addOwnNames adds the names of a container that only the cluster's directory needs. Policies do not select by them on this host.
+// addOwnNames adds the names of a container that only DNS needs. convert.Aliases hides them from listings and policies.
 func addOwnNames(s *snapshot, x *inventory.Container, at *inventory.Attachment) {
 	names := []string{x.ShortID} // its default host name
 	switch {
