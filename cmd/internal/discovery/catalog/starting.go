@@ -23,8 +23,9 @@ type starting struct {
 	since map[string]map[string]time.Time // by the IDs of the network and of the endpoint
 }
 
-func lacksNames(e *statev1.Endpoint) bool {
-	ofContainer := e.Service == nil && !e.Host && !e.Spare
+// LacksNames reports whether an endpoint is that of a container without any name. e may be nil.
+func LacksNames(e *statev1.Endpoint) bool {
+	ofContainer := e != nil && e.Service == nil && !e.Host && !e.Spare
 	return ofContainer && e.Name == "" && len(e.Aliases) == 0 && e.Container == nil
 }
 
@@ -37,7 +38,7 @@ func (s *starting) apply(x Change) {
 			delete(s.since, x.From.Network)
 		}
 	}
-	if x.To == nil || !lacksNames(x.To) {
+	if !LacksNames(x.To) {
 		return
 	}
 	if s.since == nil {

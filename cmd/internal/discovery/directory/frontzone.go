@@ -34,20 +34,16 @@ func (f *front) dockerKnows(name string) (knows bool) {
 	return knows
 }
 
-// awaitNames calls found until it returns true, for as long as a container on the client's networks is starting. Such a container may
-// connect to a server before its names arrive. The server then looks up the container's address, or a name that it has announced.
-func (f *front) awaitNames(found func() bool) {
-	z, client := f.zone()
+// awaitNames waits for as long as a starting container may be what a query asks for. Such a container may connect to a server before its
+// names arrive. The server then looks up the container's address, or a name that it has announced.
+func (f *front) awaitNames(pending func() bool) {
 	defer f.waiting.Add(-1)
 	if f.waiting.Add(1) > mostWaiting {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), namesTime)
 	defer cancel()
-	loop.Until(ctx, 5*time.Millisecond, func() bool {
-		starting := z.starting(client) // first, or the names could arrive between the two calls
-		return found() || !starting
-	})
+	loop.Until(ctx, 5*time.Millisecond, func() bool { return !pending() })
 }
 
 func (f *front) Addresses(_ netip.Addr, name string) ([]netip.Addr, bool) {
@@ -55,14 +51,17 @@ func (f *front) Addresses(_ netip.Addr, name string) ([]netip.Addr, bool) {
 		return nil, false
 	}
 	z, client := f.zone()
-	out, overrides := z.lookup(client, name)
-	mayBeContainer := len(out) == 0 && (!strings.Contains(name, ".") || z.Owns(client, name))
-	if mayBeContainer && z.starting(client) && !f.dockerKnows(name) {
-		f.awaitNames(func() bool {
-			out, overrides = z.lookup(client, name)
-			return len(out) > 0
-		})
+	pending := func() bool {
+		if !z.mayGetName(client, name) {
+			return false
+		}
+		_, found := z.Addresses(client, name)
+		return !found
 	}
+	if pending() && !f.dockerKnows(name) {
+		f.awaitNames(pending)
+	}
+	out, overrides := z.lookup(client, name)
 	return out, len(out) > 0 && (overrides || !f.dockerKnows(name))
 }
 
@@ -76,13 +75,10 @@ func (f *front) Name(_, address netip.Addr) (string, bool) {
 		return "", false
 	}
 	z, client := f.zone()
-	name, inside := z.Name(client, address)
-	if inside && name == "" {
-		f.awaitNames(func() bool {
-			name, _ = z.Name(client, address)
-			return name != ""
-		})
+	if pending := func() bool { return z.mayGetReverseName(client, address) }; pending() {
+		f.awaitNames(pending)
 	}
+	name, _ := z.Name(client, address)
 	return name, name != "" && !f.dockerKnowsAddress(name, address)
 }
 

@@ -103,23 +103,32 @@ func TestReverseName(t *testing.T) {
 
 // A lookup waits for the names of a starting container, and for nothing else.
 func TestLookupAwaitsNames(t *testing.T) {
-	virtualtest.Run(t, func(t *testing.T) {
-		f := shopFront(t, &statev1.DockerNetwork{Id: "n", Name: "shop_default"})
-		lookUp := func(name string, wantFound bool, wantTime time.Duration) {
-			t.Helper()
+	const id, arrival = "0123456789ab", time.Second
+	for _, c := range []struct {
+		bridgeMode bool
+		name       string
+		found      bool
+		took       time.Duration
+	}{
+		{true, "new", true, arrival},
+		{true, "new.shop_default", true, arrival},
+		{true, "missing", false, arrival},
+		{true, "old", true, 0},
+		{true, "www.example.org", false, 0},
+		{false, id, true, arrival},
+		{false, "ldap", false, 0},
+	} {
+		virtualtest.Run(t, func(t *testing.T) {
+			f := shopFront(t, &statev1.DockerNetwork{Id: "n", Name: "shop_default", BridgeMode: c.bridgeMode})
+			bare, named := &statev1.Endpoint{Id: "2", Network: shopID}, dockerContainer(2, "new")
+			named.Aliases = append(named.Aliases, id)
+			f.servers.catalog.Apply(catalog.Change{To: bare}, catalog.Change{To: dockerContainer(3, "old")})
+			defer time.AfterFunc(arrival, func() { f.servers.catalog.Apply(catalog.Change{From: bare, To: named}) }).Stop()
 			start := time.Now()
-			_, found := f.Addresses(netip.Addr{}, name)
-			if took := time.Since(start).Round(100 * time.Millisecond); found != wantFound || took != wantTime {
-				t.Errorf("%s: found is %v after %v, want %v after %v", name, found, took, wantFound, wantTime)
+			_, found := f.Addresses(netip.Addr{}, c.name)
+			if took := time.Since(start).Round(100 * time.Millisecond); found != c.found || took != c.took {
+				t.Errorf("%+v: found is %v after %v", c, found, took)
 			}
-		}
-		lookUp("new", false, 0)
-		bare := &statev1.Endpoint{Id: "2", Network: shopID}
-		f.servers.catalog.Apply(catalog.Change{To: bare})
-		lookUp("www.example.org", false, 0)
-		lookUp("missing.shop_default", false, namesTime)
-		time.AfterFunc(time.Second, func() { f.servers.catalog.Apply(catalog.Change{From: bare, To: dockerContainer(2, "new")}) })
-		lookUp("new", true, time.Second)
-		lookUp("missing", false, 0)
-	})
+		})
+	}
 }

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/net/publicsuffix"
 
 	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/discovery/catalog"
 	"github.com/overlayd/overlayd/cmd/internal/discovery/liveness"
 	"github.com/overlayd/overlayd/cmd/internal/discovery/names"
 	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
@@ -197,9 +198,21 @@ func (z zone) byLiveness(endpoints []*statev1.Endpoint) (alive, dead []netip.Add
 	return alive, dead
 }
 
-// starting reports whether a container on one of the client's networks may run already, although its names are not known yet.
-func (z zone) starting(from netip.Addr) bool {
-	return slices.ContainsFunc(z.networks(from), func(n *statev1.Network) bool { return z.catalog.Starting(n.Id) })
+// mayGetName reports whether an unknown name may be that of a container which runs already, although its names are not known yet.
+// Lookups for it then wait, also those of a short outside name. So outside bridge mode only short IDs count.
+func (z zone) mayGetName(from netip.Addr, name string) bool {
+	return slices.ContainsFunc(z.networks(from), func(n *statev1.Network) bool {
+		short := withoutNetwork(name, n)
+		fits := convert.IsShortID(short) || convert.InBridgeMode(n) && !strings.Contains(short, ".")
+		return fits && z.catalog.Starting(n.Id)
+	})
+}
+
+// mayGetReverseName is mayGetName for an address.
+func (z zone) mayGetReverseName(from, address netip.Addr) bool {
+	return slices.ContainsFunc(z.networks(from), func(n *statev1.Network) bool {
+		return catalog.LacksNames(z.replica.EndpointByIP(n.Id, address)) && z.catalog.Starting(n.Id)
+	})
 }
 
 // privateDomains are top-level domains that sites use for their own hosts, and that the Internet does not have.
