@@ -44,7 +44,7 @@ func configure(index int, v Veth, up bool, out *Connected) error {
 		_ = offload.SegmentTunnels(out.Interface) // few containers depend on it
 	}
 	if v.Router {
-		r.fail(prepareGateway(l, v.ID))
+		r.fail(prepareGateway(l, v.ID, v.HostOnly))
 	}
 	if v.Proxy {
 		r.fail(sysctl.EnsureAll(out.Interface, proxySettings...))

@@ -5,6 +5,7 @@ package link
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/vishvananda/netlink"
@@ -23,6 +24,10 @@ var gatewaySysctls = []sysctl.Setting{
 	// the network. Answer ARP for that address only.
 	{Name: "net/ipv4/conf/%s/arp_announce", Value: "2"},
 	{Name: "net/ipv4/conf/%s/arp_ignore", Value: "1"},
+}
+
+// publishingSysctls are the further ones of a host end that serves published ports.
+var publishingSysctls = []sysctl.Setting{
 	// Packets from the host to 127.0.0.1 reach a container if the port is published.
 	{Name: "net/ipv4/conf/%s/route_localnet", Value: "1"},
 	// Hairpin traffic to a published port must keep passing through the host.
@@ -34,9 +39,12 @@ var gatewaySysctls = []sysctl.Setting{
 const gatewayMark = "overlayd port "
 
 // prepareGateway sets the sysctls and the alias of a gateway interface in the thread's namespace.
-func prepareGateway(l netlink.Link, id string) error {
-	name := l.Attrs().Name
-	if err := sysctl.EnsureAll(name, gatewaySysctls...); err != nil || l.Attrs().Alias == gatewayMark+id {
+func prepareGateway(l netlink.Link, id string, hostOnly bool) error {
+	name, settings := l.Attrs().Name, gatewaySysctls
+	if !hostOnly {
+		settings = slices.Concat(gatewaySysctls, publishingSysctls)
+	}
+	if err := sysctl.EnsureAll(name, settings...); err != nil || l.Attrs().Alias == gatewayMark+id {
 		return err
 	}
 	return setAlias(name, gatewayMark+id)

@@ -51,7 +51,9 @@ type Veth struct {
 
 	Apart  bool // the container has other interfaces on the network
 	Router bool // this is the host's gateway interface; Interface is required
-	Proxy  bool // this is a host interface that does proxy ARP for routed containers
+	// HostOnly, with Router, leaves out the sysctls that published ports need.
+	HostOnly bool
+	Proxy    bool // this is a host interface that does proxy ARP for routed containers
 	// Lowered is Connected.Lowered from the last Connect. It lets the route sizes be restored.
 	Lowered Lowered
 	Given   Given // for an offered interface: the result of the last Resize

@@ -287,7 +287,8 @@ func (i *Interface) took(got link.Connected) {
 func (s *Sandbox) veth(i *Interface) link.Veth {
 	v := link.Veth{
 		ID: i.ID, Interface: i.Interface, MAC: i.MAC, Addresses: i.Addresses, Gateways: i.Gateways, Router: i.Router,
-		MTU: int(s.mtu), TxQueueLen: s.cfg.TxQueueLen, GSOMaxSize: s.gso, Former: s.cfg.Gateways,
+		HostOnly: i.HostOnly,
+		MTU:      int(s.mtu), TxQueueLen: s.cfg.TxQueueLen, GSOMaxSize: s.gso, Former: s.cfg.Gateways,
 		Lowered: i.lowered, Given: i.given, Again: i.lacks, Proxy: i.ns == s.host.Namespace && len(i.Permit.Addresses) > 0,
 	}
 	if s.Gateway() != nil {
