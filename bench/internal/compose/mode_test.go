@@ -110,9 +110,17 @@ func subnetSuitsAllHosts(t *testing.T, s site) {
 	const option = "driver_opts: {overlayd.mode: bridge}"
 	taken := s.used.Sh("docker network inspect --format '{{(index .IPAM.Config 0).Subnet}}' blog")
 	fix := s.fresh.refused(regexp.QuoteMeta(taken)+".* on host h2: .*`(ipam: .*\"(.*)\".*)`", "%s up --detach db", s.twoServices("shop", option).command())
-	if version := s.fresh.Sh("overlayctl cluster inspect"); strings.Contains(version, "version  8") {
-		t.Errorf("a refused network has raised the cluster version:\n%s", version)
-	}
+	s.fresh.Sh("overlayctl cluster inspect | grep 'cluster version  7'")
+
+	// The first such network raises the cluster version. That needs all nodes, but no manager's host.
+	const create = "docker network create --driver overlayd --opt overlayd.mode=bridge --subnet 10.80.0.0/24 first"
+	home := s.bed.members[2]
+	linktest.Must(t, home.daemon.Stop())
+	s.used.refused("down or run an older release: h3;", create)
+	home.startDaemon()
+	s.used.Until(create)
+	s.used.Sh("docker run --rm --network first nginx true; docker network rm first")
+	s.fresh.Sh("overlayctl cluster inspect | grep 'cluster version  8'")
 
 	// The second round finds the routes of the first on their way out.
 	p := s.twoServices("shop", option+", "+fix[1])
@@ -171,6 +179,8 @@ func internalStaysClosed(_ *testing.T, s site) {
 	for _, h := range s.hosts() {
 		h.Until("%s", fetch(s.fresh.containerAddress(db)))
 	}
+	s.fresh.Sh("test $(cat /proc/sys/net/ipv4/conf/ovh-*/route_localnet) = 0")
+	s.fresh.refused("keeps its address", "overlayctl endpoint rm %[1]s $(overlayctl endpoint ls %[1]s | awk '/ovh-/ { print $1 }')", p.network())
 	// Docker's own rules would drop the packets too, but a host need not have those.
 	s.fresh.Sh("iptables -I DOCKER-USER -j ACCEPT")
 	defer s.fresh.Sh("iptables -D DOCKER-USER -j ACCEPT")

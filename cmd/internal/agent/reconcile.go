@@ -266,10 +266,7 @@ type egressError struct {
 }
 
 func (e egressError) Error() string {
-	if e.hostOnly {
-		return "this host does not reach the containers: " + e.cause.Error()
-	}
-	return "containers of this host have no egress: " + e.cause.Error()
+	return convert.WithoutGateway(e.hostOnly) + ": " + e.cause.Error()
 }
 func (e egressError) Unwrap() error { return e.cause }
 

@@ -35,11 +35,8 @@ func (a *Allocator) reconcileGateway(ctx context.Context, n Network, inUse, rece
 	switch i := slices.IndexFunc(n.Own, (*statev1.Endpoint).GetHost); {
 	case i < 0 && inUse:
 		if err := a.LeaseGateway(ctx, n.Network); err != nil {
-			effect := "containers of this host have no egress"
-			if convert.InBridgeMode(n.Network) {
-				effect = "this host does not reach the containers"
-			}
-			problem = fmt.Errorf("network %s: %s, since the host got no address on the network: %w", n.Name, effect, err)
+			problem = fmt.Errorf("network %s: %s, since the host got no address on the network: %w",
+				n.Name, convert.WithoutGateway(convert.InBridgeMode(n.Network)), err)
 		}
 	case i >= 0 && !(n.WayOut && recent) && !convert.KeepsGateways(n.Network):
 		if err := a.Delete(ctx, n.Own[i].Id); err != nil {
@@ -67,9 +64,7 @@ func (a *Allocator) LeaseGateway(ctx context.Context, n *statev1.Network) error 
 				add.Ips = a.highAddress(n, self, quarter)
 			}
 			if len(add.Ips) == 0 {
-				return controlplane.Refusal{Kind: statev1.Error_KIND_EXHAUSTED, Message: fmt.Sprintf(
-					"containers have all addresses of %v: remove one, or disable egress with `overlayctl network update %s --internal`",
-					subnet, n.Name)}
+				return exhausted(n)
 			}
 		}
 		switch err := a.add(ctx, add); {
@@ -81,6 +76,15 @@ func (a *Allocator) LeaseGateway(ctx context.Context, n *statev1.Network) error 
 		}
 	}
 	return nil
+}
+
+// exhausted is the error for a network that has no address left for a gateway interface.
+func exhausted(n *statev1.Network) error {
+	text := fmt.Sprintf("containers have all addresses of %v: remove one", convert.IPv4Subnet(n))
+	if !convert.InBridgeMode(n) {
+		text += fmt.Sprintf(", or disable egress with `overlayctl network update %s --internal`", n.Name)
+	}
+	return controlplane.Refusal{Kind: statev1.Error_KIND_EXHAUSTED, Message: text}
 }
 
 func (a *Allocator) hasGateway(network, self string) bool {

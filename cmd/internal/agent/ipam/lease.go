@@ -150,8 +150,12 @@ func (a *Allocator) Lease(ctx context.Context, req Request) (e *statev1.Endpoint
 	}
 	if n := a.cp.Tables().Network(req.Network); n != nil {
 		if err := a.withRoom(ctx, n.Id, func() error { return a.LeaseGateway(ctx, n) }); err != nil {
-			warnings = []string{fmt.Sprintf("it has no egress, since this host got no address on %s: %s",
-				n.Name, convert.ErrorText(convert.APIError(err)))}
+			effect := "it has no egress"
+			if convert.InBridgeMode(n) {
+				effect = "this host does not reach it"
+			}
+			warnings = []string{fmt.Sprintf("%s, since this host got no address on %s: %s",
+				effect, n.Name, convert.ErrorText(convert.APIError(err)))}
 		}
 	}
 	return res.Endpoint, warnings, nil

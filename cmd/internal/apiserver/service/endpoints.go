@@ -286,6 +286,10 @@ func (s *Service) RemoveEndpoint(ctx context.Context, req *overlaydv1.RemoveEndp
 	if err != nil {
 		return nil, err
 	}
+	if e.Host && convert.InBridgeMode(n) {
+		return nil, api.Errorf(api.Refused, "endpoint",
+			"each Docker host keeps its address on %s, which is in bridge mode: remove the network in Docker instead", n.Name)
+	}
 	if e.Host {
 		s.gateways.ask(e.Id)
 	} else if err := s.agent.Remove(ctx, e.Id); err != nil && !errors.Is(err, agent.ErrDeferred) {

@@ -26,7 +26,7 @@ type arrival struct {
 	hosts    []subnets.Host
 }
 
-// acceptBridgeMode checks a new network with all hosts, and raises the cluster version for it.
+// acceptBridgeMode checks a new network with all hosts.
 func (p *Networks) acceptBridgeMode(ctx context.Context, n *dockerapi.Network) error {
 	survey, err := p.Subnets.Ask(ctx, n.Subnets())
 	if err != nil {
@@ -39,11 +39,11 @@ func (p *Networks) acceptBridgeMode(ctx context.Context, n *dockerapi.Network) e
 	if err := survey.Check(n.Subnets()); err != nil {
 		return err
 	}
-	if t.Rules() < convert.BridgeModeRules {
-		raise := &statev1.RaiseRules{Version: convert.BridgeModeRules}
-		if err := Propose(ctx, p.Cluster, &statev1.Command{Kind: &statev1.Command_RaiseRules{RaiseRules: raise}}); err != nil {
-			return fmt.Errorf("the option %s=%s cannot be used yet: %w", optionMode, modeBridge, err)
-		}
+	// The adoption raises the cluster version, but its error would reach the user only with the first container.
+	if t.Rules() < convert.BridgeModeRules && len(survey.Unknown) > 0 {
+		return fmt.Errorf("the first network with %s=%s needs overlayd 0.7.0 on all nodes, "+
+			"and these are down or run an older release: %s; start or upgrade them, or remove them with `overlayctl node rm`",
+			optionMode, modeBridge, agent.FirstOf(survey.Unknown, 5))
 	}
 	if len(survey.Unknown) > 0 {
 		p.Log.Warn("some hosts have not checked the subnet of a new network",

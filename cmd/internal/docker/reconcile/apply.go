@@ -187,8 +187,8 @@ func (a *applier) applyEngine(ctx context.Context, s *snapshot, c *engineChanges
 	defer cancel()
 	for _, n := range c.gateways {
 		if err := a.Agent.IPAM.LeaseGateway(soon, n); err != nil && a.Cluster.Tables().Network(n.Id) != nil {
-			a.failNetwork(n.Docker.Name, fmt.Errorf("this host does not reach the containers, since it got no address on the network: %s",
-				convert.ErrorText(convert.APIError(err))))
+			a.failNetwork(n.Docker.Name, fmt.Errorf("%s, since it got no address on the network: %s",
+				convert.WithoutGateway(true), convert.ErrorText(convert.APIError(err))))
 		}
 	}
 }
