@@ -132,3 +132,43 @@ func TestLookupAwaitsNames(t *testing.T) {
 		})
 	}
 }
+
+// A server looks up a client that has connected before the cluster has its names. A host's address never gets one.
+func TestReverseLookupAwaitsNames(t *testing.T) {
+	virtualtest.Run(t, func(t *testing.T) {
+		const arrival = time.Second
+		f := shopFront(t, &statev1.DockerNetwork{Id: "n", Name: "shop_default", BridgeMode: true})
+		replica := f.servers.replica
+		apply := func(d *statev1.Delta) {
+			d.Index = replica.Index() + 1
+			if _, err := replica.Apply(&statev1.Batch{ClusterId: shopID, Previous: d.Index - 1, Index: d.Index, Deltas: []*statev1.Delta{d}}); err != nil {
+				t.Error(err)
+			}
+		}
+		node := &statev1.Node{
+			Id: "00000000000000b1", Name: "h2", Role: statev1.Role_ROLE_MANAGER, Availability: statev1.Availability_AVAILABILITY_ACTIVE,
+			Addresses: []string{"192.0.2.2"}, ControlPort: 1, GossipPort: 2, VxlanPort: 3, PublicKey: []byte("key"), Index: 2, Joined: timestamppb.Now(),
+		}
+		apply(&statev1.Delta{Node: node})
+		store := func(number byte, e *statev1.Endpoint) {
+			e.Id, e.Network, e.Node = fmt.Sprintf("%016x", number), shopID, node.Id
+			e.Ips, e.Mac = dockerContainer(int(number), "").Ips, []byte{2, 0, 0, 0, 0, number}
+			e.Generation, e.Index = 1, replica.Index()+1
+			apply(&statev1.Delta{Endpoint: e})
+			f.servers.catalog.Apply(catalog.Change{From: e, To: e})
+		}
+		store(254, &statev1.Endpoint{Host: true})
+		store(130, new(statev1.Endpoint))
+		time.AfterFunc(arrival, func() { store(130, dockerContainer(130, "shop_client_1")) })
+		for _, c := range []struct {
+			address, want string
+			took          time.Duration
+		}{{"10.42.0.254", "", 0}, {"10.42.0.1", "", 0}, {"10.42.0.130", "shop_client_1.shop_default", arrival}} {
+			start := time.Now()
+			name, _ := f.Name(netip.Addr{}, netip.MustParseAddr(c.address))
+			if took := time.Since(start).Round(100 * time.Millisecond); name != c.want || took != c.took {
+				t.Errorf("%+v: the name is %q after %v", c, name, took)
+			}
+		}
+	})
+}
