@@ -122,7 +122,9 @@ func (a *Allocator) highAddress(n *statev1.Network, self string, quarter uint32)
 		ip := netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, last-(start+i)%size)))
 		text := ip.String()
 		inUse := taken[text] || tables.EndpointByIP(n.Id, ip) != nil || slices.Contains(n.Gateways, text) || convert.Contains(allowed, ip)
-		if ip.Compare(subnet.Addr()) > 0 && !inUse {
+		// The third quarter begins one address early, and Docker assigns the lower half of its networks.
+		dockerMayAssign := n.Docker != nil && last-(start+i)%size < binary.BigEndian.Uint32(first[:])+2*size
+		if ip.Compare(subnet.Addr()) > 0 && !inUse && !dockerMayAssign {
 			return []string{text}
 		}
 	}
