@@ -297,45 +297,6 @@ func (s *dockerSetup) nodeWithPlugin(ctx context.Context) string {
 	return ""
 }
 
-// createBridge creates the gateway bridge, which Docker would create for the first container. By then a network of another host may
-// have the subnet that Docker picks, and this host could not use that network.
-func (s *dockerSetup) createBridge(ctx context.Context) error {
-	const name = dockerapi.GatewayBridge
-	if err := s.docker.Get(ctx, "/networks/"+name, nil); !dockerapi.IsNotFound(err) {
-		return err
-	}
-	bridge := dockerapi.Network{Name: name, Driver: "bridge", Options: map[string]string{
-		dockerapi.BridgeOption:                           name,
-		"com.docker.network.bridge.enable_icc":           "false",
-		"com.docker.network.bridge.enable_ip_masquerade": "true",
-	}}
-	// Docker's own choice works in most cases, and doctor reports the others. So it stands in if the daemon has none, as in an older
-	// release, or if the engine refuses it.
-	if !s.createWithChosenSubnet(ctx, bridge) {
-		if err := s.docker.CreateNetwork(ctx, bridge); err != nil {
-			return fmt.Errorf("create the Docker network %s: %w", name, err)
-		}
-	}
-	s.say("Created %s, which provides egress for containers.", name)
-	return nil
-}
-
-// createWithChosenSubnet reports whether it has created the gateway bridge with a subnet that the daemon has chosen.
-func (s *dockerSetup) createWithChosenSubnet(ctx context.Context, bridge dockerapi.Network) bool {
-	res, err := s.api.ChooseGatewaySubnet(ctx, &overlaydv1.ChooseGatewaySubnetRequest{})
-	if err != nil {
-		return false
-	}
-	subnet, err := netip.ParsePrefix(res.Subnet)
-	if err != nil { // it is empty
-		return false
-	}
-	// Docker would take this gateway anyway, but `docker network inspect` shows it only if it is given.
-	pool := dockerapi.Subnet{Subnet: subnet.String(), Gateway: subnet.Addr().Next().String()}
-	bridge.IPAM = &dockerapi.IPAM{Driver: "default", Config: []dockerapi.Subnet{pool}}
-	return s.docker.CreateNetwork(ctx, bridge) == nil
-}
-
 // advise prints the next steps.
 func (s *dockerSetup) advise(ctx context.Context, self *overlaydv1.Node) error {
 	switch {

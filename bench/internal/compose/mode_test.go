@@ -13,7 +13,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// site has a new host, one that runs a project on Docker's bridge, and one behind NAT that runs no container of any project.
+// site has a new host, one that has two projects on Docker's bridge, and one behind NAT that runs no container of any project.
 type site struct {
 	bed               *bed
 	fresh, used, home *host
@@ -22,10 +22,11 @@ type site struct {
 func newSite(t *testing.T) site {
 	b := newBed(t)
 	s := site{bed: b, fresh: b.dockerHost("nginx"), used: b.dockerHost("nginx"), home: b.boot()}
-	s.used.Sh("docker network create blog; docker run --detach --name blog --network blog nginx")
+	s.used.Sh("docker network create wiki; docker network create blog; docker run --detach --name blog --network blog nginx")
 	_, err := s.home.ConnectBehindNAT(b.lan, s.home.number, natsite.KeepPorts)
 	linktest.Must(t, err)
 	s.home.StartDocker("")
+	s.home.Sh("docker network create docker_gwbridge") // as a former Swarm leaves it
 	for _, h := range s.hosts() {
 		b.setUp(h)
 	}
@@ -219,6 +220,7 @@ func namesWithoutTheOption(t *testing.T, s site) {
 			h.Until("docker network inspect %s", network)
 			h.Sh("docker run --detach --name %[1]s-%[2]s --network %[1]s --network-alias web nginx", network, h.Name)
 		}
+		s.home.Until("docker network inspect %s", network)
 		local, remote := network+"-h1", network+"-h2"
 		id := s.used.Sh("docker exec %s hostname", remote)
 		s.fresh.Sh("docker exec %s nslookup -type=a %s | grep -F %s", local, id, s.used.containerAddress(remote))

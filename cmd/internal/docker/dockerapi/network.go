@@ -125,6 +125,10 @@ func (n *Network) Subnets() (out []netip.Prefix) {
 // GatewayBridge is the network by which containers on overlay networks reach the outside, and the usual name of its device.
 const GatewayBridge = "docker_gwbridge"
 
+// AvoidLabel is the label of GatewayBridge that lists, with commas, the subnets which that bridge has or may get on other hosts. The
+// daemon keeps the engine from picking them.
+const AvoidLabel = "overlayd.avoid"
+
 // BridgeOption is the option that names the device of a bridge network.
 const BridgeOption = "com.docker.network.bridge.name"
 

@@ -2,7 +2,9 @@ package reconcile
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/agent/endpoint"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
@@ -40,6 +42,7 @@ func planEngineNetworks(s *snapshot, c *changes) {
 		}
 	}
 	c.engine.published = published.Plan(own)
+	c.engine.reserve = append(c.engine.reserve, avoided(s.engine.networks)...)
 	for _, n := range s.engine.networks {
 		switch {
 		case len(n.Subnets()) == 0, driver.CreatedFrom(s.networks, driver.OriginID(&n)) != nil:
@@ -52,6 +55,16 @@ func planEngineNetworks(s *snapshot, c *changes) {
 			c.engine.refuse = append(c.engine.refuse, n)
 		}
 	}
+}
+
+// avoided returns the subnets that docker_gwbridge may have on other hosts. Such a host could not get a network with that subnet.
+func avoided(networks []dockerapi.Network) []netip.Prefix {
+	for _, n := range networks {
+		if n.Name == dockerapi.GatewayBridge {
+			return convert.Prefixes(strings.Split(n.Labels[dockerapi.AvoidLabel], ","))
+		}
+	}
+	return nil
 }
 
 // needsCopy reports whether this engine lacks the network of another, or why it cannot have it.

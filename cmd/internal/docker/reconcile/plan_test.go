@@ -243,6 +243,11 @@ func TestEngineNetworks(t *testing.T) {
 		{"name taken", func(s *scene) { s.networks[blue].Name = "host" }, "problem host"},
 		{"port taken", func(s *scene) { s.engine.port, s.role.Cluster.DataPathPort = 4789, 4789 }, "problem ingress"},
 		{"of another engine", created("app"), "copy app [10.9.0.0/24]"},
+		{"the bridges of other hosts", func(s *scene) {
+			created("app")(s)
+			labels := map[string]string{dockerapi.AvoidLabel: "172.18.0.0/16,nonsense"}
+			s.engine.networks = slices.Insert(s.engine.networks, 0, dockerapi.Network{Name: dockerapi.GatewayBridge, Labels: labels})
+		}, "copy app [10.9.0.0/24 172.18.0.0/16]"},
 		{"of another engine, name taken", created("host"), "conflict docker_network"},
 		{"bridge mode, not here yet", inBridgeMode(func(*scene) {}), "copy app [10.9.0.0/24]"},
 		{"bridge mode, the original", inBridgeMode(local("overlayd", "default", nil)), "gateway app"},

@@ -109,12 +109,8 @@ func (s *Survey) GatewayBridge(pools []netip.Prefix) (_ netip.Prefix, ok bool) {
 	if len(pools) == 0 {
 		pools, ranges = defaultPools(), lateRanges()
 	}
-	var others []netip.Prefix
-	for _, h := range s.Hosts[1:] {
-		others = append(others, convert.Prefixes([]string{h.GatewayBridge})...)
-	}
-	slices.SortFunc(others, netip.Prefix.Compare) // this engine would pick the lowest first
-	for _, p := range others {
+	others := s.otherBridges()
+	for _, p := range others { // this engine would pick the lowest first
 		// An operator may have given the other bridge a range that this host needs, so take only what Docker could have picked here.
 		if convert.Contains(pools, p.Addr()) && !slices.ContainsFunc(usedHere, p.Overlaps) {
 			return p, true
@@ -124,6 +120,15 @@ func (s *Survey) GatewayBridge(pools []netip.Prefix) (_ netip.Prefix, ok bool) {
 		return netip.Prefix{}, false // older releases have left the choice to Docker, which picks alike on similar hosts
 	}
 	return hostaddr.FirstFree(ranges, gatewayBridgeBits, usedHere)
+}
+
+// otherBridges returns the subnets of docker_gwbridge on the other hosts, sorted.
+func (s *Survey) otherBridges() (subnets []netip.Prefix) {
+	for _, h := range s.Hosts[1:] {
+		subnets = append(subnets, convert.Prefixes([]string{h.GatewayBridge})...)
+	}
+	slices.SortFunc(subnets, netip.Prefix.Compare)
+	return slices.Compact(subnets)
 }
 
 // endsOf returns the last blocks of each IPv4 pool that is large enough to spare one, the last one first.

@@ -155,7 +155,7 @@ func (s *Surveyor) ChooseGatewaySubnet(
 	if err != nil {
 		return nil, convert.APIError(err)
 	}
-	res := new(overlaydv1.ChooseGatewaySubnetResponse)
+	res := &overlaydv1.ChooseGatewaySubnetResponse{Others: convert.Texts(survey.otherBridges())}
 	if subnet, ok := survey.GatewayBridge(pools); ok {
 		res.Subnet = subnet.String()
 	}

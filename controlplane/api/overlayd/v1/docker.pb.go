@@ -60,6 +60,7 @@ func (*ChooseGatewaySubnetRequest) Descriptor() ([]byte, []int) {
 type ChooseGatewaySubnetResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Subnet        string                 `protobuf:"bytes,1,opt,name=subnet,proto3" json:"subnet,omitempty"` // empty = leave the choice to Docker
+	Others        []string               `protobuf:"bytes,2,rep,name=others,proto3" json:"others,omitempty"` // the subnets that the bridge has on other hosts, without duplicates
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -101,14 +102,22 @@ func (x *ChooseGatewaySubnetResponse) GetSubnet() string {
 	return ""
 }
 
+func (x *ChooseGatewaySubnetResponse) GetOthers() []string {
+	if x != nil {
+		return x.Others
+	}
+	return nil
+}
+
 var File_overlayd_v1_docker_proto protoreflect.FileDescriptor
 
 const file_overlayd_v1_docker_proto_rawDesc = "" +
 	"\n" +
 	"\x18overlayd/v1/docker.proto\x12\voverlayd.v1\"\x1c\n" +
-	"\x1aChooseGatewaySubnetRequest\"5\n" +
+	"\x1aChooseGatewaySubnetRequest\"M\n" +
 	"\x1bChooseGatewaySubnetResponse\x12\x16\n" +
-	"\x06subnet\x18\x01 \x01(\tR\x06subnet2y\n" +
+	"\x06subnet\x18\x01 \x01(\tR\x06subnet\x12\x16\n" +
+	"\x06others\x18\x02 \x03(\tR\x06others2y\n" +
 	"\rDockerService\x12h\n" +
 	"\x13ChooseGatewaySubnet\x12'.overlayd.v1.ChooseGatewaySubnetRequest\x1a(.overlayd.v1.ChooseGatewaySubnetResponseBFZDgithub.com/overlayd/overlayd/controlplane/api/overlayd/v1;overlaydv1b\x06proto3"
 
