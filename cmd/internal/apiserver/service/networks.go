@@ -24,9 +24,9 @@ func (s *Service) showNetworks() (out []*overlaydv1.ClusterNetwork) {
 }
 
 func (s *Service) showNetwork(n *statev1.Network) *overlaydv1.ClusterNetwork {
-	mode := ""
+	var mode *string
 	if convert.InBridgeMode(n) {
-		mode = "bridge"
+		mode = new("bridge")
 	}
 	return &overlaydv1.ClusterNetwork{
 		Id:               n.Id,

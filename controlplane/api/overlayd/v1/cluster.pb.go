@@ -1523,7 +1523,7 @@ type ClusterNetwork struct {
 	ServiceAddresses bool                   `protobuf:"varint,16,opt,name=service_addresses,json=serviceAddresses,proto3" json:"service_addresses,omitempty"` // as in CreateNetworkRequest
 	DockerName       string                 `protobuf:"bytes,17,opt,name=docker_name,json=dockerName,proto3" json:"docker_name,omitempty"`                    // name of the originating Docker network; empty = Docker did not create it
 	Ingress          bool                   `protobuf:"varint,18,opt,name=ingress,proto3" json:"ingress,omitempty"`                                           // as in CreateNetworkRequest
-	DockerMode       string                 `protobuf:"bytes,19,opt,name=docker_mode,json=dockerMode,proto3" json:"docker_mode,omitempty"`                    // the value of Docker's driver option overlayd.mode: "bridge", or empty
+	DockerMode       *string                `protobuf:"bytes,19,opt,name=docker_mode,json=dockerMode,proto3,oneof" json:"docker_mode,omitempty"`              // "bridge" if Docker created the network with the driver option overlayd.mode=bridge
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1671,8 +1671,8 @@ func (x *ClusterNetwork) GetIngress() bool {
 }
 
 func (x *ClusterNetwork) GetDockerMode() string {
-	if x != nil {
-		return x.DockerMode
+	if x != nil && x.DockerMode != nil {
+		return *x.DockerMode
 	}
 	return ""
 }
@@ -3864,7 +3864,7 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"\rignore_routes\x18\x13 \x01(\bR\fignoreRoutes\"j\n" +
 	"\x15CreateNetworkResponse\x125\n" +
 	"\anetwork\x18\x01 \x01(\v2\x1b.overlayd.v1.ClusterNetworkR\anetwork\x12\x1a\n" +
-	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\xef\x03\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\x84\x04\n" +
 	"\x0eClusterNetwork\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x10\n" +
@@ -3883,9 +3883,10 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"\x11service_addresses\x18\x10 \x01(\bR\x10serviceAddresses\x12\x1f\n" +
 	"\vdocker_name\x18\x11 \x01(\tR\n" +
 	"dockerName\x12\x18\n" +
-	"\aingress\x18\x12 \x01(\bR\aingress\x12\x1f\n" +
-	"\vdocker_mode\x18\x13 \x01(\tR\n" +
-	"dockerMode\"\x1c\n" +
+	"\aingress\x18\x12 \x01(\bR\aingress\x12$\n" +
+	"\vdocker_mode\x18\x13 \x01(\tH\x00R\n" +
+	"dockerMode\x88\x01\x01B\x0e\n" +
+	"\f_docker_mode\"\x1c\n" +
 	"\x1aListClusterNetworksRequest\"V\n" +
 	"\x1bListClusterNetworksResponse\x127\n" +
 	"\bnetworks\x18\x01 \x03(\v2\x1b.overlayd.v1.ClusterNetworkR\bnetworks\"-\n" +
@@ -4248,6 +4249,7 @@ func file_overlayd_v1_cluster_proto_init() {
 	file_overlayd_v1_authority_proto_init()
 	file_overlayd_v1_events_proto_init()
 	file_overlayd_v1_cluster_proto_msgTypes[17].OneofWrappers = []any{}
+	file_overlayd_v1_cluster_proto_msgTypes[23].OneofWrappers = []any{}
 	file_overlayd_v1_cluster_proto_msgTypes[28].OneofWrappers = []any{}
 	file_overlayd_v1_cluster_proto_msgTypes[35].OneofWrappers = []any{}
 	file_overlayd_v1_cluster_proto_msgTypes[40].OneofWrappers = []any{}
