@@ -15,7 +15,7 @@ func TestCommandsNameVersionRaise(t *testing.T) {
 	all, _ := members(t, lab.IPv4, 1, nil)
 	join(t, all, 1)
 	m, dir := all[0], t.TempDir()
-	warning := regexp.MustCompile(`cannot go back to (0.5.0 or 0.4.0 or )?0.3.0`)
+	warning := regexp.MustCompile(`cannot go back to (0.6.0 or 0.5.0 or 0.4.0 or )?0.3.0`)
 	warns := func(line string, times int) {
 		t.Helper()
 		const audit = "{network: blue, policies: [{name: db, select: db, mode: audit, ingress: []}]}"
@@ -33,7 +33,7 @@ func TestCommandsNameVersionRaise(t *testing.T) {
 		warns(line, 1)
 		want := `version +5\n.*go back to 0.6.0, 0.5.0 or 0.4.0\n`
 		if line == "cluster finish-upgrade" {
-			want = `version +7\n.*go back to 0.6.0\n`
+			want = `version +8\nrollback +[^0-9]*\n`
 		}
 		m.prints(want, "cluster", "inspect")
 		warns(line+" --dry-run", 0)
