@@ -9,11 +9,11 @@ type batching struct{ here, there bool }
 
 // setBatches records whether this host takes batches.
 func (e *engine) setBatches(takes bool) {
-	if takes == e.batches {
+	if takes == e.host.batches {
 		return
 	}
-	e.batches = takes
-	for _, p := range e.order {
+	e.host.batches = takes
+	for _, p := range e.peers.order {
 		p.batches.here = takes
 		p.wake()
 	}

@@ -42,6 +42,8 @@ type budget struct {
 	peers int // all of them
 	light int // busy ones without heavy traffic
 
+	phase float64 // of this host's periodic probes; see Search.spread
+
 	overloadEnds  time.Time
 	nextIdleSweep time.Time
 

@@ -31,7 +31,7 @@ func newStar(t *testing.T, count int) *star {
 		if from != addrA6 {
 			return
 		}
-		if m, err := s.hub.prober.engine.keys.Parse(payload); err == nil && m.Type == probe.Probe {
+		if m, err := s.hub.prober.engine.host.keys.Parse(payload); err == nil && m.Type == probe.Probe {
 			s.packets, s.bytes = s.packets+1, s.bytes+size
 		}
 	}
@@ -160,7 +160,7 @@ func TestSampleCoversTheTroubledAndSomeOthers(t *testing.T) {
 	s.hub.stream[dead], s.hub.stream[busy] = true, true
 	s.run(10 * time.Second)
 	picked := func(which scope) (all []netip.Addr) {
-		for _, p := range s.hub.prober.engine.pickForTest(s.now, which) {
+		for _, p := range s.hub.prober.engine.tester.pick(s.now, which) {
 			all = append(all, p.address)
 		}
 		return all

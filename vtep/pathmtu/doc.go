@@ -14,8 +14,10 @@
 //   - Search (search.go, plan.go, sizes.go, rtt.go): schedules and evaluates the probes of one path. It is a state
 //     machine without a clock. Largest (largest.go) runs it with the probes of doctor, explain and docker protect.
 //   - peer and candidate (peer.go, candidate.go): address selection.
-//   - nat.go: the outside addresses of nodes behind NAT; relay.go: hubs, and the candidates for relays.
-//   - engine (engine.go, receive.go, status.go): all peers, outstanding probes and message validation.
+//   - nat.go: the outside addresses of nodes behind NAT; hubSet (hubs.go): the hubs; relay.go: the candidates for relays.
+//   - engine (engine.go, receive.go, status.go): polls the peers and validates messages. Its state is in localHost (local.go),
+//     directory (directory.go), flights (flights.go), and outbox and news (outbox.go).
+//   - tester (exchange.go): test packets on request.
 //   - budget (budget.go, schedule.go): how often each peer is probed, so that the cost follows the traffic.
 //   - Liveness (liveness.go): whether the peers that a caller depends on still answer.
 //   - zeroChecksum (zero.go): whether an IPv6 path carries datagrams without a UDP checksum.

@@ -1,20 +1,16 @@
 package pathmtu
 
 import (
-	"cmp"
 	"container/heap"
 	"errors"
 	"log/slog"
 	"net/netip"
-	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/overlayd/overlayd/dataplane/probe"
 )
 
 const (
-	outstandingFor  = 4 * time.Second // later acknowledgements are ignored
 	trafficInterval = 500 * time.Millisecond
 	trafficLasts    = 3 * time.Second // a peer is idle after this time without traffic
 	routeRetry      = 5 * time.Second
@@ -27,79 +23,55 @@ type engine struct {
 	log    *slog.Logger
 	random func() uint64
 
-	tryZero   bool // probe IPv6 paths without a checksum, too
-	batches   bool // the last result of Config.Batches
-	symmetric bool // Config.SendSymmetric is set
-	vxlanPort uint16
-	ports     int // source ports; 0 = loss is not measured
+	host    *localHost
+	peers   *directory
+	hubs    hubSet
+	watched map[netip.Addr]bool // see Prober.Watch
 
-	keys probe.Keys
-	self netip.Addr
+	budget      budget
+	schedule    schedule
+	routes      routeLookups
+	nextTraffic time.Time
 
-	peers    map[netip.Addr]*peer
-	order    []*peer                             // by address
-	byRemote map[netip.Addr][]*candidate         // the direct candidates without a port
-	byPort   map[netip.AddrPort][]*candidate     // those with one
-	remotes  atomic.Pointer[map[netip.Addr]bool] // the addresses of peers that are not on trial, for any goroutine
-	flights  map[uint64]flight
-	oldest   []expiry // of flights, in the order in which they were sent
-	acks     bucket
+	flights flights
+	acks    bucket
+	sweeper sweeper
+	tester  tester
 
-	wantedHubs     []Hub
-	hubs, relays   []*peer // the peers among wantedHubs, and those of them that relay
-	isHub          bool
-	relaysPrompted time.Time
-	hubsChanged    bool // the path to a hub has changed during this poll
+	out      outbox
+	news     news
+	counters Counters
 
-	budget   budget
-	schedule schedule
-	phase    float64             // of this host's periodic probes; see Search.spread
-	watched  map[netip.Addr]bool // see Prober.Watch
-
-	due           []*peer // scratch
-	nextTraffic   time.Time
-	askRoutes     bool // a candidate needs a route lookup
-	nextRoutes    time.Time
-	probes        []Probe         // scratch
-	out           []outgoing      // to be sent
-	changes       []Choice        // pending calls of Config.Changed
-	trainRequests []probe.Message // pending calls of Config.Invited
-	rekeyed       []uint64        // nonces for Config.Rekeyed and Config.Replayed
-	keyless       []netip.Addr    // pending calls of Config.Keyless
-	livenessNews  bool            // the Liveness of a peer has changed
-	counters      Counters
-	test          *test     // the running test, or nil
-	retest        time.Time // time of the next automatic test; zero = never
-}
-
-// flight is a probe that is not yet acknowledged.
-type flight struct {
-	candidate    *candidate
-	search       *Search
-	probe        Probe
-	countsAsLoss bool // counts towards the loss statistics
-	zero         bool // it has no checksum, and is not part of the search
-}
-
-type expiry struct {
-	nonce uint64
-	at    time.Time
-}
-
-// outgoing is a queued message.
-type outgoing struct {
-	hop
-	message probe.Message
-	length  int  // of the UDP payload
-	zero    bool // without a checksum
-	source  *int // index of its source port; nil = any working port
+	due    []*peer // scratch
+	probes []Probe // scratch
 }
 
 func newEngine(log *slog.Logger, random func() uint64) *engine {
-	return &engine{
-		log: log, random: random, peers: make(map[netip.Addr]*peer), byRemote: make(map[netip.Addr][]*candidate),
-		byPort: make(map[netip.AddrPort][]*candidate), flights: make(map[uint64]flight), phase: fraction(random()),
+	e := &engine{log: log, random: random, host: new(localHost), peers: newDirectory()}
+	e.budget.phase = fraction(random())
+	e.flights.byNonce = make(map[uint64]flight)
+	e.out = outbox{host: e.host, counters: &e.counters}
+	e.sweeper = sweeper{random: random, host: e.host, budget: &e.budget, out: &e.out}
+	e.tester = tester{random: random, peers: e.peers, budget: &e.budget, sweeper: &e.sweeper, out: &e.out}
+	return e
+}
+
+// routeLookups says when to search the candidates for those that need a route lookup.
+type routeLookups struct {
+	wanted bool
+	next   time.Time
+}
+
+// ask requests a lookup for a candidate.
+func (r *routeLookups) ask(c *candidate) { c.askRoute, r.wanted = true, true }
+
+// begin reports whether a search is due, and schedules the next one if so.
+func (r *routeLookups) begin(now time.Time) bool {
+	if !r.wanted && now.Before(r.next) {
+		return false
 	}
+	r.wanted, r.next = false, now.Add(routeRetry)
+	return true
 }
 
 // fraction maps a random number to the interval from 0 to 1.
@@ -107,79 +79,48 @@ func fraction(random uint64) float64 { return float64(uint32(random)) / (1 << 32
 
 // setPeers replaces the peers.
 func (e *engine) setPeers(now time.Time, configured []Peer) {
-	had := e.peers
-	e.peers, e.order = make(map[netip.Addr]*peer, len(configured)), e.order[:0]
+	byName := make(map[netip.Addr]*peer, len(configured))
 	for _, s := range configured {
 		address := s.Address.Unmap()
-		if !address.IsValid() || e.peers[address] != nil {
+		if !address.IsValid() || byName[address] != nil {
 			continue
 		}
-		p := had[address]
+		p := e.peers.byName[address]
 		if p == nil {
-			p = &peer{address: address, since: now, batches: batching{here: e.batches}, phase: fraction(e.random())}
+			p = &peer{address: address, since: now, batches: batching{here: e.host.batches}, phase: fraction(e.random())}
 			heap.Push(&e.schedule, p)
 		}
-		p.listedAsNode, p.node = s.Node, s.Node && e.extended()
-		if p.setCandidates(s.Candidates, e.vxlanPort, e.budget.newPeers.next(now)) {
+		p.listedAsNode, p.node = s.Node, s.Node && e.host.extended()
+		if p.setCandidates(s.Candidates, e.host.vxlanPort, e.budget.newPeers.next(now)) {
 			e.budget.newPeers.take(now)
 		}
-		delete(had, address)
-		e.peers[address] = p
-		e.order = append(e.order, p)
+		byName[address] = p
 	}
-	for _, p := range had {
+	for _, p := range e.peers.replace(byName) {
 		for _, c := range p.candidates {
 			c.gone = true
 		}
 		heap.Remove(&e.schedule, p.slot)
 	}
-	e.budget.peers = len(e.order)
-	slices.SortFunc(e.order, func(a, b *peer) int { return a.address.Compare(b.address) })
+	e.budget.peers = len(e.peers.order)
 	e.index()
 }
 
-// index rebuilds the address index after candidates have changed.
+// index follows a change of the candidates.
 func (e *engine) index() {
-	e.askRoutes = true
-	clear(e.byRemote)
-	clear(e.byPort)
-	for _, p := range e.order {
-		for _, c := range p.candidates {
-			switch at := netip.AddrPortFrom(c.remote, c.port); {
-			case c.relay != nil:
-			case c.port != 0:
-				e.byPort[at] = append(e.byPort[at], c)
-			default:
-				e.byRemote[c.remote] = append(e.byRemote[c.remote], c)
-			}
-		}
-	}
-	remotes := make(map[netip.Addr]bool, len(e.byRemote))
-	for a, known := range e.byRemote {
-		if !onTrial(known) {
-			remotes[a] = true
-		}
-	}
-	for at, known := range e.byPort {
-		if !onTrial(known) {
-			remotes[at.Addr()] = true
-		}
-	}
-	e.remotes.Store(&remotes)
+	e.routes.wanted = true
+	e.peers.index()
 }
-
-// extended reports whether this host splits and reassembles datagrams, and uses paths through NAT and relays.
-func (e *engine) extended() bool { return e.symmetric && !e.keys.Public() }
 
 // setKeys replaces the keys and this node's address. It reprobes unreachable peers, which may accept the new keys.
 func (e *engine) setKeys(now time.Time, keys probe.Keys, self netip.Addr) {
-	wasBehindNAT := e.behindNAT()
-	e.keys, e.self = keys, self
-	if e.behindNAT() != wasBehindNAT {
+	wasBehindNAT := e.host.behindNAT()
+	e.host.keys, e.host.self = keys, self
+	if e.host.behindNAT() != wasBehindNAT {
 		e.routesChanged()
 	}
-	for _, p := range e.order {
-		if node := p.listedAsNode && e.extended(); node != p.node {
+	for _, p := range e.peers.order {
+		if node := p.listedAsNode && e.host.extended(); node != p.node {
 			p.node = node
 			p.wake()
 		}
@@ -191,10 +132,10 @@ func (e *engine) setKeys(now time.Time, keys probe.Keys, self netip.Addr) {
 
 // routesChanged schedules a route lookup for every candidate.
 func (e *engine) routesChanged() {
-	for _, p := range e.order {
+	for _, p := range e.peers.order {
 		for _, c := range p.candidates {
-			c.askRoute, c.routeChanged = true, true
-			e.askRoutes = true
+			c.routeChanged = true
+			e.routes.ask(c)
 		}
 		p.wake()
 	}
@@ -224,7 +165,7 @@ func (e *engine) setTraffic(now time.Time, p *peer, count uint64) {
 // countTraffic updates the budget after the traffic of all peers was read.
 func (e *engine) countTraffic(now time.Time) {
 	e.budget.light = 0
-	for _, p := range e.order {
+	for _, p := range e.peers.order {
 		if p.busy(now) && !p.heavy(now) {
 			e.budget.light++
 		}
@@ -233,9 +174,9 @@ func (e *engine) countTraffic(now time.Time) {
 
 // poll does what is due, and returns when to call it again.
 func (e *engine) poll(now time.Time) time.Time {
-	e.expire(now)
+	e.counters.ProbesLost += e.flights.expire(now)
 	next := now.Add(time.Hour)
-	if len(e.order)+len(e.oldest) > 0 {
+	if len(e.peers.order)+len(e.flights.oldest) > 0 {
 		next = e.nextTraffic
 	}
 	e.due = e.schedule.takeDue(now, e.due[:0])
@@ -243,14 +184,14 @@ func (e *engine) poll(now time.Time) time.Time {
 		e.pollPeer(now, p)
 		heap.Push(&e.schedule, p)
 	}
-	if e.hubsChanged {
-		e.hubsChanged = false
+	if e.hubs.pathChanged {
+		e.hubs.pathChanged = false
 		e.followHubs()
 	}
 	if len(e.schedule) > 0 {
 		next = earlier(next, e.schedule[0].next)
 	}
-	if at := e.pollTest(now); !at.IsZero() {
+	if at := e.tester.poll(now); !at.IsZero() {
 		next = earlier(next, at)
 	}
 	return next
@@ -273,21 +214,21 @@ func (e *engine) pollPeer(now time.Time, p *peer) {
 		if moved != nil {
 			e.noteMove(p, moved)
 		}
-		lacksRelays := len(e.relays) > 0 && !now.Before(p.relaysUntil) && e.needsHub(p)
+		lacksRelays := len(e.hubs.relays) > 0 && !now.Before(p.relaysUntil) && e.host.needsHub(p)
 		if moved == nil && !p.promptOthers(now) && !lacksRelays {
 			break
 		}
 	}
-	e.promptRelays(now, p)
+	e.hubs.promptRelays(now, p)
 	again = earlier(again, e.pollLocate(now, p))
-	again = earlier(again, earlier(e.pollZero(now, p.chosen), p.chosen.meter.poll(e, now, p.chosen)))
+	again = earlier(again, earlier(e.pollZero(now, p.chosen), p.chosen.meter.poll(&e.sweeper, now, p.chosen)))
 	if choice := p.choice(); !choice.equal(&p.reported) {
-		e.hubsChanged = e.hubsChanged || slices.Contains(e.hubs, p)
+		e.hubs.pathChanged = e.hubs.pathChanged || e.hubs.has(p)
 		p.reported = choice
-		e.changes = append(e.changes, choice)
+		e.news.changes = append(e.news.changes, choice)
 	}
 	if liveness := e.livenessOf(now, p); liveness != p.liveness {
-		p.liveness, e.livenessNews = liveness, true
+		p.liveness, e.news.liveness = liveness, true
 	}
 	p.next = earlier(p.due(now), again)
 }
@@ -299,7 +240,7 @@ func (e *engine) noteMove(p *peer, from *candidate) {
 	switch {
 	case c.relay != nil:
 		e.log.Info("a relay carries the traffic to a peer",
-			"peer", p.address, "relay", c.relay.address, "reason", e.whyRelayed(p), "path_mtu", int(c.path()))
+			"peer", p.address, "relay", c.relay.address, "reason", e.host.whyRelayed(p), "path_mtu", int(c.path()))
 	case from.relay != nil && c.usable():
 		e.log.Info("the traffic to a peer moved from a relay to a direct path",
 			"peer", p.address, "address", c.remote, "path_mtu", int(c.path()))
@@ -313,7 +254,7 @@ func (e *engine) pollCandidate(now time.Time, c *candidate) {
 	s := c.search
 	s.fewPeers, s.manyPeers, s.spread = e.budget.few(), !e.budget.few(), c.peer.phase
 	if s.fewPeers {
-		s.spread = e.phase // one wake-up serves all peers
+		s.spread = e.budget.phase // one wake-up serves all peers
 	}
 	pace := c.peer.pace(now, c)
 	pace.Watched, pace.Stretch = e.watchesClosely(now, c.peer), e.budget.stretch(now, c.peer)
@@ -333,7 +274,7 @@ func (e *engine) pollCandidate(now time.Time, c *candidate) {
 		e.log.Info("an address of a peer started or stopped answering path probes",
 			"peer", c.peer.address, "address", c.remote, "state", is)
 		if is == StateLost {
-			c.askRoute, e.askRoutes = true, true
+			e.routes.ask(c)
 			c.peer.forgetBatches(c)
 		}
 	}
@@ -344,22 +285,20 @@ func (e *engine) pollCandidate(now time.Time, c *candidate) {
 
 func (e *engine) sendProbe(c *candidate, p Probe, zero bool) {
 	nonce := e.random()
-	if _, used := e.flights[nonce]; used {
+	if !e.flights.add(nonce, flight{candidate: c, search: c.search, probe: p, countsAsLoss: !zero && c.passes(p.Size), zero: zero}) {
 		return // a nonce collision counts as a lost probe
 	}
-	e.flights[nonce] = flight{candidate: c, search: c.search, probe: p, countsAsLoss: !zero && c.passes(p.Size), zero: zero}
-	e.oldest = append(e.oldest, expiry{nonce, p.Sent.Add(outstandingFor)})
 	e.counters.ProbesSent++
-	e.emit(outgoing{
+	e.out.emit(outgoing{
 		hop: c.hop(), length: p.Size - headersLen(c.remote), zero: zero,
-		message: probe.Message{Type: probe.Probe, Size: p.Size, Nonce: nonce, Batches: e.batches, Reassembles: e.extended()},
+		message: probe.Message{Type: probe.Probe, Size: p.Size, Nonce: nonce, Batches: e.host.batches, Reassembles: e.host.extended()},
 	})
 }
 
 // sendControl sends a train request or rekey message, if its destination is a peer. For a peer that is reached through NAT or a
 // relay, the destination is the address that identifies it.
 func (e *engine) sendControl(o outgoing) {
-	known := e.byRemote[o.remote]
+	known := e.peers.byRemote[o.remote]
 	if len(known) == 0 {
 		return
 	}
@@ -369,38 +308,7 @@ func (e *engine) sendControl(o outgoing) {
 		}
 		o.hop = c.hop()
 	}
-	e.emit(o)
-}
-
-// emit queues a message under the address by which the others know this node, and counts its bytes.
-func (e *engine) emit(o outgoing) {
-	o.message.Sender = cmp.Or(e.self, o.local)
-	e.counters.BytesSent += uint64(headersLen(o.remote) + o.length)
-	e.out = append(e.out, o)
-}
-
-// portOf returns the number of the source port for a message.
-func (e *engine) portOf(o *outgoing) int {
-	if o.source != nil {
-		return *o.source
-	} else if known := e.byRemote[o.remote]; len(known) > 0 {
-		return known[0].meter.port()
-	}
-	return 0
-}
-
-// expire counts timed-out probes as lost and removes them.
-func (e *engine) expire(now time.Time) {
-	n := 0
-	for n < len(e.oldest) && !now.Before(e.oldest[n].at) {
-		if f, out := e.flights[e.oldest[n].nonce]; out {
-			f.recordOutcome(now, true)
-			delete(e.flights, e.oldest[n].nonce)
-			e.counters.ProbesLost++
-		}
-		n++
-	}
-	e.oldest = e.oldest[n:]
+	e.out.emit(o)
 }
 
 // failed handles an error of Config.Send. A test packet then counts as lost.
@@ -411,8 +319,8 @@ func (e *engine) failed(now time.Time, o *outgoing, err error) {
 		e.counters.AcksSent--
 	case probe.Probe:
 		e.counters.ProbesSent--
-		f, out := e.flights[o.message.Nonce]
-		delete(e.flights, o.message.Nonce)
+		f, out := e.flights.find(o.message.Nonce)
+		e.flights.remove(o.message.Nonce)
 		switch {
 		case !out || !f.current():
 		case errors.Is(err, ErrTooLarge):
@@ -420,14 +328,11 @@ func (e *engine) failed(now time.Time, o *outgoing, err error) {
 			f.candidate.peer.wake()
 			return
 		default:
-			f.candidate.askRoute, e.askRoutes = true, true
+			e.routes.ask(f.candidate)
 		}
 	}
 	e.counters.SendErrors++
 }
-
-// current reports whether the probe's candidate and search are still active.
-func (f *flight) current() bool { return f.candidate.search == f.search && !f.candidate.gone }
 
 func latest(a, b time.Time) time.Time {
 	if a.Before(b) {

@@ -70,6 +70,18 @@ func (t *tested) conclusive() []TestResult {
 // control replaces the result index for control packets, which are small and plain.
 const control = -1
 
+// tester runs the tests, one at a time.
+type tester struct {
+	random  func() uint64
+	peers   *directory
+	budget  *budget
+	sweeper *sweeper
+	out     *outbox
+
+	running *test     // or nil
+	retest  time.Time // time of the next automatic test; zero = never
+}
+
 // test is a running test of several peers.
 type test struct {
 	end     time.Time
@@ -118,49 +130,49 @@ func (p *Prober) test(ctx context.Context, s scope) {
 	}
 }
 
-// startTest starts a test. If one is running, the request joins that or waits for its end.
-func (e *engine) startTest(now time.Time, r testRequest) {
-	if e.budget.few() {
+// start starts a test. If one is running, the request joins that or waits for its end.
+func (x *tester) start(now time.Time, r testRequest) {
+	if x.budget.few() {
 		r.scope = scope{losing: r.scope.losing}
 	}
-	if e.test != nil && e.test.scope != r.scope {
-		e.test.next = append(e.test.next, r)
+	if x.running != nil && x.running.scope != r.scope {
+		x.running.next = append(x.running.next, r)
 		return
 	}
-	if e.test != nil {
-		e.test.waiting = append(e.test.waiting, r.done)
+	if x.running != nil {
+		x.running.waiting = append(x.running.waiting, r.done)
 		return
 	}
-	e.test = &test{end: now.Add(testFor), flights: map[uint64]*testFlight{}, scope: r.scope}
+	x.running = &test{end: now.Add(testFor), flights: map[uint64]*testFlight{}, scope: r.scope}
 	if r.done != nil {
-		e.test.waiting = append(e.test.waiting, r.done)
+		x.running.waiting = append(x.running.waiting, r.done)
 	}
-	e.retest = time.Time{}
-	peers := e.pickForTest(now, r.scope)
+	x.retest = time.Time{}
+	peers := x.pick(now, r.scope)
 	for _, p := range peers {
 		c := p.chosen
 		c.icmpAt = time.Time{}
 		c.search.Revalidate()
 		c.prompt(now, 0)
 		c.notBefore = earlier(c.notBefore, now)
-		if r.done != nil && e.sweeps(c) {
-			c.meter.start(e, now, min(shortRun, max(2, testSweeps/len(peers))))
+		if r.done != nil && x.sweeper.sweeps(c) {
+			c.meter.start(x.sweeper, now, min(shortRun, max(2, testSweeps/len(peers))))
 		}
 		p.wake()
 		t := &tested{candidate: c, stage: stageFirstSent, until: now.Add(testWait)}
-		e.test.peers = append(e.test.peers, t)
-		e.sendTests(t, probe.ShapePlain, false)
+		x.running.peers = append(x.running.peers, t)
+		x.sendTests(t, probe.ShapePlain, false)
 	}
 }
 
-// pickForTest returns the peers that a test covers, and discards the old results of those that it has to leave out.
-func (e *engine) pickForTest(now time.Time, s scope) (picked []*peer) {
+// pick returns the peers that a test covers, and discards the old results of those that it has to leave out.
+func (x *tester) pick(now time.Time, s scope) (picked []*peer) {
 	troubled, busy, idle := maxTestedTroubled, maxTestedBusy, maxTestedIdle
 	first := 0
-	if s.sample && len(e.order) > 0 {
-		first = int(e.random() % uint64(len(e.order)))
+	if s.sample && len(x.peers.order) > 0 {
+		first = int(x.random() % uint64(len(x.peers.order)))
 	}
-	for _, p := range slices.Concat(e.order[first:], e.order[:first]) {
+	for _, p := range slices.Concat(x.peers.order[first:], x.peers.order[:first]) {
 		if s.losing && !p.losing() || s.peer.IsValid() && s.peer != p.address {
 			continue
 		}
@@ -186,94 +198,87 @@ func (e *engine) pickForTest(now time.Time, s scope) (picked []*peer) {
 }
 
 // sendTests sends the copies of one kind.
-func (e *engine) sendTests(t *tested, shape probe.Shape, full bool) {
+func (x *tester) sendTests(t *tested, shape probe.Shape, full bool) {
 	c := t.candidate
 	size := headersLen(c.remote) + probe.LenOf(shape)
 	if full {
 		size = max(size, int(c.path()))
 	}
 	t.results = append(t.results, TestResult{Shape: shape, Full: full, Size: size})
-	e.sendCopies(t, len(t.results)-1, testCopies)
+	x.sendCopies(t, len(t.results)-1, testCopies)
 }
 
 // resend retries each unanswered kind once with more copies, if the loss may have been random.
-func (e *engine) resend(t *tested) (sent bool) {
+func (x *tester) resend(t *tested) (sent bool) {
 	answers, _ := t.candidate.meter.valid()
 	for i, r := range t.results {
 		if r.Back == 0 && r.Sent == testCopies && len(answers) > 0 {
-			e.sendCopies(t, i, 4*testCopies)
+			x.sendCopies(t, i, 4*testCopies)
 			sent = true
 		}
 	}
 	return sent
 }
 
-func (e *engine) sendCopies(t *tested, result, copies int) {
+func (x *tester) sendCopies(t *tested, result, copies int) {
 	r := &t.results[max(0, result)]
 	c, size, shape := t.candidate, r.Size, r.Shape
 	if result != control {
 		r.Sent += copies
 	}
 	for range copies {
-		nonce := e.random()
-		e.test.flights[nonce] = &testFlight{of: t, result: result, size: size}
-		e.emit(outgoing{
+		nonce := x.random()
+		x.running.flights[nonce] = &testFlight{of: t, result: result, size: size}
+		x.out.emit(outgoing{
 			hop: c.hop(), length: size - headersLen(c.remote),
 			message: probe.Message{Type: probe.Test, Size: size, Nonce: nonce, Shape: shape},
 		})
 	}
 }
 
-// receiveAnswer handles the answer to a test packet.
-func (e *engine) receiveAnswer(now time.Time, in *received) {
-	m := &in.Message
-	for _, c := range in.known {
-		if (e.keys.Public() || m.Sender == c.peer.address) && c.meter.answer(now, m.Nonce) {
-			c.prompt(now, 0)
-			c.peer.wake()
-			return
-		}
-	}
+// answer records the answer to a test packet. If it matches none, answer returns why.
+func (x *tester) answer(in *received) (why Ignore, ignored bool) {
 	var f *testFlight
-	if e.test != nil {
-		f = e.test.flights[m.Nonce]
+	if x.running != nil {
+		f = x.running.flights[in.Nonce]
 	}
 	switch {
 	case f == nil:
-		e.ignore(IgnoreStale)
+		return IgnoreStale, true
 	case !f.of.candidate.isSource(in.from):
-		e.ignore(IgnoreWrongSource)
+		return IgnoreWrongSource, true
 	case f.result == control:
 		f.of.overtaken = true
-	case f.size != in.size || f.size != m.Size || f.of.results[f.result].Shape != m.Shape:
-		e.ignore(IgnoreWrongSize)
+	case f.size != in.size || f.size != in.Size || f.of.results[f.result].Shape != in.Shape:
+		return IgnoreWrongSize, true
 	default:
-		delete(e.test.flights, m.Nonce)
+		delete(x.running.flights, in.Nonce)
 		f.of.results[f.result].Back++
 	}
+	return 0, false
 }
 
-// pollTest advances a test, and returns when to call it again; zero if there is none.
-func (e *engine) pollTest(now time.Time) time.Time {
-	if e.test == nil && !e.retest.IsZero() && !now.Before(e.retest) {
-		e.startTest(now, testRequest{scope: scope{losing: true}})
+// poll advances a test, and returns when to call it again; zero if there is none.
+func (x *tester) poll(now time.Time) time.Time {
+	if x.running == nil && !x.retest.IsZero() && !now.Before(x.retest) {
+		x.start(now, testRequest{scope: scope{losing: true}})
 	}
-	if e.test == nil {
-		return e.retest
+	if x.running == nil {
+		return x.retest
 	}
 	over := true
-	for _, t := range e.test.peers {
-		e.advanceTest(now, t)
+	for _, t := range x.running.peers {
+		x.advance(now, t)
 		over = over && t.stage == stageDone && t.candidate.meter.need == 0
 	}
-	if !over && now.Before(e.test.end) {
+	if !over && now.Before(x.running.end) {
 		return now.Add(testPoll)
 	}
-	return e.finishTest(now)
+	return x.finish(now)
 }
 
-// advanceTest repeats the unanswered packets of one peer's test, or moves it to its next stage.
-func (e *engine) advanceTest(now time.Time, t *tested) {
+// advance repeats the unanswered packets of one peer's test, or moves it to its next stage.
+func (x *tester) advance(now time.Time, t *tested) {
 	back, allBack := 0, true
 	for _, r := range t.results {
 		back += r.Back
@@ -282,7 +287,7 @@ func (e *engine) advanceTest(now time.Time, t *tested) {
 	calm := t.candidate.search.calm()
 	expired := !now.Before(t.until)
 	if t.stage < stageDone && expired {
-		resent := e.resend(t)
+		resent := x.resend(t)
 		if resent {
 			t.until = now.Add(testWait)
 			return
@@ -291,10 +296,10 @@ func (e *engine) advanceTest(now time.Time, t *tested) {
 	switch {
 	case t.stage == stageFirstSent && back > 0 && calm:
 		t.stage, t.until = stageAllSent, now.Add(testWait+t.candidate.search.RTT())
-		e.sendTests(t, probe.ShapeVXLAN, false)
-		e.sendTests(t, probe.ShapePlain, true)
-		e.sendTests(t, probe.ShapeVXLAN, true)
-		e.sendCopies(t, control, testCopies)
+		x.sendTests(t, probe.ShapeVXLAN, false)
+		x.sendTests(t, probe.ShapePlain, true)
+		x.sendTests(t, probe.ShapeVXLAN, true)
+		x.sendCopies(t, control, testCopies)
 	case t.stage == stageFirstSent && back == 0 && expired && calm: // the peer answers no tests
 		t.stage = stageDone
 	case t.stage == stageAllSent && (allBack || expired):
@@ -302,29 +307,29 @@ func (e *engine) advanceTest(now time.Time, t *tested) {
 	}
 }
 
-// finishTest records the results, wakes the callers that wait for them, and starts a queued test. It returns when to poll next.
-func (e *engine) finishTest(now time.Time) time.Time {
-	for _, t := range e.test.peers {
+// finish records the results, wakes the callers that wait for them, and starts a queued test. It returns when to poll next.
+func (x *tester) finish(now time.Time) time.Time {
+	for _, t := range x.running.peers {
 		t.candidate.peer.tests = t.conclusive()
 		if m := &t.candidate.meter; m.need > 0 { // the run goes on, and refines this
-			m.conclude(e.ports)
+			m.conclude(x.sweeper.ports)
 		}
 	}
-	if slices.ContainsFunc(e.order, (*peer).losing) {
-		e.retest = now.Add(testAgain)
+	if slices.ContainsFunc(x.peers.order, (*peer).losing) {
+		x.retest = now.Add(testAgain)
 	}
-	for _, w := range e.test.waiting {
+	for _, w := range x.running.waiting {
 		close(w)
 	}
-	next := e.test.next
-	e.test = nil
+	next := x.running.next
+	x.running = nil
 	for _, r := range next {
-		e.startTest(now, r)
+		x.start(now, r)
 	}
 	if len(next) > 0 {
 		return now.Add(testPoll)
 	}
-	return e.retest
+	return x.retest
 }
 
 // losing reports whether the peer answered some kinds of packet in the last test, but not all.

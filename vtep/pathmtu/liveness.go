@@ -37,7 +37,7 @@ func (p *Prober) Watch(peers []netip.Addr, changed func()) {
 func (p *Prober) Liveness(peer netip.Addr) Liveness {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if found := p.engine.peers[peer]; found != nil {
+	if found := p.engine.peers.byName[peer]; found != nil {
 		return found.liveness
 	}
 	return LivenessUnknown
@@ -45,7 +45,7 @@ func (p *Prober) Liveness(peer netip.Addr) Liveness {
 
 // setWatched replaces the watched peers.
 func (e *engine) setWatched(watched map[netip.Addr]bool) {
-	for _, p := range e.order {
+	for _, p := range e.peers.order {
 		if watched[p.address] != e.watched[p.address] {
 			p.wake()
 		}

@@ -53,6 +53,15 @@ type sweep struct {
 	scouting bool   // the answers come from all ports, to find one that works
 }
 
+// sweeper is what the meters of all paths share.
+type sweeper struct {
+	ports  int // source ports; 0 = loss is not measured
+	random func() uint64
+	host   *localHost
+	budget *budget
+	out    *outbox
+}
+
 // meter measures the loss towards one address.
 type meter struct {
 	result Loss
@@ -67,24 +76,24 @@ type meter struct {
 }
 
 // start begins a run. Its delay keeps the nodes of a cluster from sweeping one of them at the same time.
-func (m *meter) start(e *engine, now time.Time, need int) {
+func (m *meter) start(w *sweeper, now time.Time, need int) {
 	if m.result.Lost > 0 {
 		need = shortRun
 	}
-	m.need, m.sweeps, m.next = need, nil, now.Add(time.Duration(e.random()%uint64(e.sweepGap())))
+	m.need, m.sweeps, m.next = need, nil, now.Add(time.Duration(w.random()%uint64(w.sweepGap())))
 }
 
-func (e *engine) sweepGap() time.Duration {
-	return sweepGap * time.Duration(min(max(2, len(e.order)), FewPeers))
+func (w *sweeper) sweepGap() time.Duration {
+	return sweepGap * time.Duration(min(max(2, w.budget.peers), FewPeers))
 }
 
 // port returns the source port for probes and acknowledgements.
 func (m *meter) port() int { return bits.TrailingZeros32(^m.dead) }
 
 // poll does what is due, and returns when to call it again.
-func (m *meter) poll(e *engine, now time.Time, c *candidate) time.Time {
+func (m *meter) poll(w *sweeper, now time.Time, c *candidate) time.Time {
 	never := now.Add(time.Hour)
-	if !e.sweeps(c) {
+	if !w.sweeps(c) {
 		m.need = 0
 		return never
 	}
@@ -98,10 +107,10 @@ func (m *meter) poll(e *engine, now time.Time, c *candidate) time.Time {
 		if due := m.runDue(c); now.Before(due) {
 			return due
 		}
-		if again, admitted := e.budget.admitSweeps(now, c.peer); !admitted {
+		if again, admitted := w.budget.admitSweeps(now, c.peer); !admitted {
 			return again
 		}
-		m.start(e, now, 1)
+		m.start(w, now, 1)
 	}
 	valid, silent := m.valid()
 	agree := len(slices.Compact(slices.Clone(valid))) == 1
@@ -117,16 +126,16 @@ func (m *meter) poll(e *engine, now time.Time, c *candidate) time.Time {
 		return due
 	}
 	if !done {
-		m.send(e, c, silent > 0)
-		m.last, m.next = now, now.Add(e.sweepGap())
+		m.send(w, c, silent > 0)
+		m.last, m.next = now, now.Add(w.sweepGap())
 		return m.next
 	}
-	m.conclude(e.ports)
+	m.conclude(w.ports)
 	rest := sweepRest
 	if agree {
 		rest = sweepEvery
 	}
-	m.need, m.suspect, m.next = 0, m.dead != 0 || m.result.Lossy(), now.Add(max(rest, shortRun*e.sweepGap()))
+	m.need, m.suspect, m.next = 0, m.dead != 0 || m.result.Lossy(), now.Add(max(rest, shortRun*w.sweepGap()))
 	return m.next
 }
 
@@ -145,8 +154,8 @@ func (m *meter) runDue(c *candidate) time.Time {
 }
 
 // sweeps reports whether an address is measured. Outside a cluster, one that has never sent a probe is another kind of VTEP.
-func (e *engine) sweeps(c *candidate) bool {
-	return e.ports > 0 && c.state() != StateNoRoute && !(e.keys.Public() && c.heard.IsZero())
+func (w *sweeper) sweeps(c *candidate) bool {
+	return w.ports > 0 && c.state() != StateNoRoute && !(w.host.keys.Public() && c.heard.IsZero())
 }
 
 // valid returns the answer masks of the usable sweeps, and the number of trailing unanswered sweeps. Those indicate an
@@ -165,15 +174,15 @@ func (m *meter) valid() (answers []uint32, silent int) {
 }
 
 // send sends a sweep. It begins at a random port, because a full queue drops the end of a burst.
-func (m *meter) send(e *engine, c *candidate, scouting bool) {
-	s, first := sweep{id: uint32(e.random()), scouting: scouting}, int(e.random()%sweepSize)
+func (m *meter) send(w *sweeper, c *candidate, scouting bool) {
+	s, first := sweep{id: uint32(w.random()), scouting: scouting}, int(w.random()%sweepSize)
 	m.sweeps = append(m.sweeps, s)
 	for i := range sweepSize {
 		slot, back := (first+i)%sweepSize, int(m.back)
 		if scouting {
 			back = i
 		}
-		e.emit(outgoing{hop: c.hop(), length: probe.Len, source: new(slot), message: probe.Message{
+		w.out.emit(outgoing{hop: c.hop(), length: probe.Len, source: new(slot), message: probe.Message{
 			Type: probe.Test, Size: headersLen(c.remote) + probe.Len, Nonce: uint64(s.id)<<32 | sweepMark<<16 | uint64(back<<8|slot),
 		}})
 	}

@@ -3,7 +3,6 @@ package pathmtu
 import (
 	"errors"
 	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
@@ -33,33 +32,19 @@ type locating struct {
 	tries int
 }
 
-// behindNAT reports whether this host is.
-func (e *engine) behindNAT() bool { return addr.IsPlaceholder(e.self) }
-
 // behindNAT reports whether the peer is.
 func (p *peer) behindNAT() bool { return addr.IsPlaceholder(p.address) }
-
-// crossesNAT reports whether either end of the paths to a peer is behind NAT.
-func (e *engine) crossesNAT(p *peer) bool { return p.node && (e.behindNAT() || p.behindNAT()) }
 
 // showsItself reports whether a peer is a hub that gets a probe every second. That keeps the mapping of this host's router alive, and
 // shows the hub a new one. An ordinary host stops when the hub has found it, which it may not have by the advertised addresses.
 func (e *engine) showsItself(p *peer) bool {
-	return (e.behindNAT() || !p.hasProbed) && slices.Contains(e.hubs, p)
-}
-
-// destinationPort returns hop.port for a datagram to an address, whose port is 0 if that is an ordinary node's.
-func (e *engine) destinationPort(port uint16) uint16 {
-	if port == 0 && e.behindNAT() {
-		return e.vxlanPort
-	}
-	return port
+	return (e.host.behindNAT() || !p.hasProbed) && e.hubs.has(p)
 }
 
 // pollLocate asks a hub for a peer that has no direct path, if that is due. It returns when to call it again.
 func (e *engine) pollLocate(now time.Time, p *peer) time.Time {
 	foundDirect := p.challenger != nil && p.challenger.relay == nil
-	if len(e.hubs) == 0 || !e.needsHub(p) || foundDirect {
+	if len(e.hubs.all) == 0 || !e.host.needsHub(p) || foundDirect {
 		p.locating = locating{}
 		return now.Add(time.Hour)
 	}
@@ -67,9 +52,9 @@ func (e *engine) pollLocate(now time.Time, p *peer) time.Time {
 	if due := l.asked.Add(e.locateInterval(now, p)); now.Before(due) {
 		return due
 	}
-	hubs := slices.DeleteFunc(slices.Clone(e.hubs), func(hub *peer) bool { return hub == p || hub.direct() == nil })
+	hubs := e.hubs.locators(p)
 	if len(hubs) > 0 { // in turn, because a hub may have no path to that peer
-		e.emit(outgoing{
+		e.out.emit(outgoing{
 			hop: hubs[l.tries%len(hubs)].direct().hop(), length: probe.LocationLen,
 			message: probe.Message{Type: probe.Locate, Subject: p.address},
 		})
@@ -89,9 +74,9 @@ func (e *engine) locateInterval(now time.Time, p *peer) time.Duration {
 
 // receiveLocate tells two nodes where this hub sees the other. It sends only on proven paths, so a replayed request reaches no stranger.
 func (e *engine) receiveLocate(now time.Time, m *probe.Message) {
-	asker, subject := e.peers[m.Sender], e.peers[m.Subject]
+	asker, subject := e.peers.byName[m.Sender], e.peers.byName[m.Subject]
 	bothAreNodes := asker != nil && asker.node && subject != nil && subject.node
-	if !e.isHub || !bothAreNodes {
+	if !e.hubs.includesSelf || !bothAreNodes {
 		e.ignore(IgnoreStranger)
 		return
 	}
@@ -104,7 +89,7 @@ func (e *engine) receiveLocate(now time.Time, m *probe.Message) {
 	}
 	tell := func(to, about *peer) {
 		at := about.direct()
-		e.emit(outgoing{
+		e.out.emit(outgoing{
 			hop: to.direct().hop(), length: probe.LocationLen,
 			message: probe.Message{Type: probe.Location, Subject: about.address, Observed: at.remote, Port: at.port},
 		})
@@ -115,8 +100,8 @@ func (e *engine) receiveLocate(now time.Time, m *probe.Message) {
 
 // receiveLocation probes a peer at once, also at the address that a hub has named. That proves nothing: the address has to answer.
 func (e *engine) receiveLocation(now time.Time, m *probe.Message) {
-	hub, p := e.peers[m.Sender], e.peers[m.Subject]
-	if !slices.Contains(e.hubs, hub) || p == nil || !p.node {
+	hub, p := e.peers.byName[m.Sender], e.peers.byName[m.Subject]
+	if !e.hubs.has(hub) || p == nil || !p.node {
 		e.ignore(IgnoreStranger)
 		return
 	}
@@ -138,10 +123,10 @@ func (e *engine) worthTrying(p *peer, remote netip.Addr, port uint16) bool {
 		return false
 	}
 	if !p.behindNAT() { // such as a floating IP that it does not advertise
-		return len(e.byRemote[remote]) == 0
+		return len(e.peers.byRemote[remote]) == 0
 	}
 	// An ordinary host waits for the peer's probe, which shows the port that the router has drawn for it.
-	return e.behindNAT() && find(p.candidates, remote, port) == nil
+	return e.host.behindNAT() && find(p.candidates, remote, port) == nil
 }
 
 // observeMapping adds an outside address and port of a node behind NAT. At the limit it replaces the one that has been silent for the

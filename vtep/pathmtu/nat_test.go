@@ -185,7 +185,7 @@ func TestPrivateAddressOfAnotherHost(t *testing.T) {
 func TestOnlyNodesThatReassembleGetPieces(t *testing.T) {
 	w := newInternet(t, 1)
 	a, b, older := w.add(public), w.add(public), w.add(public)
-	older.prober.engine.symmetric = false
+	older.prober.engine.host.symmetric = false
 	w.start()
 	w.run(3 * time.Second)
 	if !a.told[b.name].Splits || a.told[older.name].Splits || older.told[a.name].Splits {

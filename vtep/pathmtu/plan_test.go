@@ -25,7 +25,7 @@ func TestIdleProbesAreBatched(t *testing.T) {
 		w.run(2 * time.Minute)
 
 		instants := map[int64]bool{}
-		for _, p := range hub.prober.engine.order {
+		for _, p := range hub.prober.engine.peers.order {
 			last := p.chosen.search.lastSmall
 			instants[last.Round(100*ms).UnixMilli()] = true
 			if age := w.now.Sub(last); age > p.chosen.search.pace.stretched(idleSmall)+time.Second {

@@ -60,10 +60,10 @@ func newProber(cfg Config, random func() uint64) (*Prober, error) {
 		return nil, err
 	}
 	e := newEngine(cfg.Log, random)
-	e.tryZero = cfg.SendZeroChecksum != nil
-	e.symmetric, e.vxlanPort = cfg.SendSymmetric != nil, cfg.Port
+	e.host.tryZero = cfg.SendZeroChecksum != nil
+	e.host.symmetric, e.host.vxlanPort = cfg.SendSymmetric != nil, cfg.Port
 	if cfg.SendFrom != nil {
-		e.ports = cfg.SourcePorts
+		e.sweeper.ports = cfg.SourcePorts
 	}
 	return &Prober{cfg: cfg, wake: loop.NewSignal(), engine: e}, nil
 }
@@ -112,27 +112,7 @@ func (p *Prober) step() (now, next time.Time) {
 		}
 	}
 	p.mu.Unlock()
-	for _, m := range p.engine.trainRequests {
-		if p.cfg.Invited != nil {
-			p.cfg.Invited(m.Nonce, m.Type == probe.Trains)
-		}
-	}
-	p.engine.trainRequests = p.engine.trainRequests[:0]
-	for _, nonce := range p.engine.rekeyed {
-		switch index, seen := uint32(nonce), uint32(nonce>>32); {
-		case seen == 0 && p.cfg.Rekeyed != nil:
-			p.cfg.Rekeyed(index)
-		case seen != 0 && p.cfg.Replayed != nil:
-			p.cfg.Replayed(index, seen)
-		}
-	}
-	p.engine.rekeyed = p.engine.rekeyed[:0]
-	for _, peer := range p.engine.keyless {
-		if p.cfg.Keyless != nil {
-			p.cfg.Keyless(peer)
-		}
-	}
-	p.engine.keyless = p.engine.keyless[:0]
+	p.engine.news.tellRequests(&p.cfg)
 	p.lookUp(now) // of addresses that were observed just now
 
 	// Repeat this when the host refuses a size, because that decides the next one to try.
@@ -142,15 +122,7 @@ func (p *Prober) step() (now, next time.Time) {
 		p.mu.Unlock()
 		again = p.send(now)
 	}
-	changes := p.engine.changes
-	for _, c := range changes {
-		p.cfg.Changed(c)
-	}
-	p.engine.changes = changes[:0]
-	if p.engine.livenessNews && p.livenessChanged != nil {
-		p.livenessChanged()
-	}
-	p.engine.livenessNews = false
+	p.engine.news.tellChanges(p.cfg.Changed, p.livenessChanged)
 	p.planned = latest(next, now)
 	return now, next
 }
@@ -168,10 +140,10 @@ func (p *Prober) applyRequests(now time.Time) {
 		p.engine.setPeers(now, a.peers)
 	}
 	if a.setHubs {
-		p.engine.wantedHubs = a.hubs
+		p.engine.hubs.wanted = a.hubs
 	}
-	if a.setKeys || a.setPeers || a.setHubs {
-		p.engine.findHubs()
+	if (a.setKeys || a.setPeers || a.setHubs) && p.engine.hubs.find(p.engine.host, p.engine.peers) {
+		p.engine.followHubs()
 	}
 	if a.watched != nil {
 		p.engine.setWatched(a.watched)
@@ -184,7 +156,7 @@ func (p *Prober) applyRequests(now time.Time) {
 		p.engine.sendControl(o)
 	}
 	for _, r := range a.tests {
-		p.engine.startTest(now, r)
+		p.engine.tester.start(now, r)
 	}
 }
 
@@ -194,7 +166,7 @@ func (p *Prober) lookUp(now time.Time) {
 	e := p.engine
 	if !now.Before(e.nextTraffic) {
 		e.nextTraffic = now.Add(loop.UntilWhole(now, trafficInterval))
-		for _, peer := range e.order {
+		for _, peer := range e.peers.order {
 			if count := p.cfg.Traffic(peer.address); count != peer.traffic {
 				p.mu.Lock()
 				e.setTraffic(now, peer, count)
@@ -205,11 +177,10 @@ func (p *Prober) lookUp(now time.Time) {
 		e.countTraffic(now)
 		p.mu.Unlock()
 	}
-	if !e.askRoutes && now.Before(e.nextRoutes) {
+	if !e.routes.begin(now) {
 		return
 	}
-	e.askRoutes, e.nextRoutes = false, now.Add(routeRetry)
-	for _, peer := range e.order {
+	for _, peer := range e.peers.order {
 		for _, c := range peer.candidates {
 			if c.routeDue(now) {
 				p.lookUpRoute(now, c)
@@ -233,15 +204,15 @@ func (p *Prober) lookUpRoute(now time.Time, c *candidate) {
 		c.routeByRelay(now)
 		return
 	}
-	c.toPort = p.engine.destinationPort(c.port)
+	c.toPort = p.engine.host.destinationPort(c.port)
 	c.setRoute(now, route, err)
 }
 
 // send sends all waiting messages, and reports whether the host refused one as too large.
 func (p *Prober) send(now time.Time) (refused bool) {
 	e := p.engine
-	for i := range e.out {
-		o := &e.out[i]
+	for i := range e.out.queued {
+		o := &e.out.queued[i]
 		p.scratch = p.scratch[:0]
 		if o.forwardTo.IsValid() {
 			p.scratch = append(p.scratch, make([]byte, header.RelayLen)...)
@@ -250,9 +221,9 @@ func (p *Prober) send(now time.Time) (refused bool) {
 		if o.message.Type == probe.Test || o.message.Type == probe.Answer {
 			padding := make([]byte, max(0, o.length-probe.LenOf(o.message.Shape)))
 			rand.Read(padding) // never fails
-			p.scratch = e.keys.AppendTest(p.scratch, o.message, padding)
+			p.scratch = e.host.keys.AppendTest(p.scratch, o.message, padding)
 		} else {
-			p.scratch = e.keys.Append(p.scratch, o.message, o.length)
+			p.scratch = e.host.keys.Append(p.scratch, o.message, o.length)
 		}
 		var err error
 		switch {
@@ -261,7 +232,7 @@ func (p *Prober) send(now time.Time) (refused bool) {
 		case o.zero:
 			err = p.cfg.SendZeroChecksum(o.local, o.remote, p.scratch)
 		case p.cfg.SendFrom != nil:
-			err = p.cfg.SendFrom(e.portOf(o), o.local, o.remote, p.scratch)
+			err = p.cfg.SendFrom(e.peers.portOf(o), o.local, o.remote, p.scratch)
 		default:
 			err = p.cfg.Send(o.local, o.remote, p.scratch)
 		}
@@ -276,7 +247,7 @@ func (p *Prober) send(now time.Time) (refused bool) {
 		e.failed(now, o, err)
 		p.mu.Unlock()
 	}
-	e.out = e.out[:0]
+	e.out.queued = e.out.queued[:0]
 	return refused
 }
 
@@ -296,12 +267,6 @@ func (p *Prober) SetKeys(keys probe.Keys, self netip.Addr) {
 	p.request(func(a *requests) { a.keys, a.self, a.setKeys = keys, self.Unmap(), true })
 }
 
-// stranger reports whether an address belongs to no peer.
-func (p *Prober) stranger(remote netip.Addr) bool {
-	known := p.engine.remotes.Load()
-	return known == nil || !(*known)[remote]
-}
-
 // Receive queues a UDP payload from remote to local for which probe.Is or probe.IsFrame is true. size is the length of
 // the outer IP packet, including its header. Receive copies the payload and never blocks.
 func (p *Prober) Receive(local, remote netip.Addr, payload []byte, size int) {
@@ -318,7 +283,7 @@ type Source struct {
 // ReceiveFrom is Receive for paths of all kinds. size is ignored for a relayed message.
 func (p *Prober) ReceiveFrom(local netip.Addr, from Source, payload []byte, size int) {
 	from.Addr = from.Addr.Unmap()
-	p.queue.put(arrival{at: p.cfg.Now(), local: local.Unmap(), from: from, size: size}, payload, p.stranger(from.Addr))
+	p.queue.put(arrival{at: p.cfg.Now(), local: local.Unmap(), from: from, size: size}, payload, p.engine.peers.stranger(from.Addr))
 	p.wake.Notify()
 }
 
@@ -327,7 +292,7 @@ func (p *Prober) ReceiveFrom(local netip.Addr, from Source, payload []byte, size
 // the quoted packet. Hint copies quoted and never blocks.
 func (p *Prober) Hint(remote netip.Addr, path int, quoted []byte) {
 	a := arrival{at: p.cfg.Now(), hint: true, from: Source{Addr: remote.Unmap()}, size: path}
-	p.queue.put(a, quoted[:min(len(quoted), probe.Len)], p.stranger(a.from.Addr))
+	p.queue.put(a, quoted[:min(len(quoted), probe.Len)], p.engine.peers.stranger(a.from.Addr))
 	p.wake.Notify()
 }
 
@@ -368,10 +333,10 @@ func (p *Prober) Status() []PeerStatus {
 	now := p.cfg.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	all := make([]PeerStatus, 0, len(p.engine.order))
-	for _, peer := range p.engine.order {
+	all := make([]PeerStatus, 0, len(p.engine.peers.order))
+	for _, peer := range p.engine.peers.order {
 		s := peer.status(now)
-		s.Why = p.engine.whyChosen(peer)
+		s.Why = p.engine.host.whyChosen(peer)
 		all = append(all, s)
 	}
 	return all

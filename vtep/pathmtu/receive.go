@@ -5,7 +5,6 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/probe"
 )
@@ -64,11 +63,11 @@ type received struct {
 // receive handles a message from the underlay.
 func (e *engine) receive(a *arrival) {
 	now, relayed := a.at, a.from.Relay.IsValid()
-	if e.keys.Public() && len(e.byRemote[a.from.Addr]) == 0 || relayed && !e.extended() {
+	if e.host.keys.Public() && len(e.peers.byRemote[a.from.Addr]) == 0 || relayed && !e.host.extended() {
 		e.ignore(IgnoreStranger) // not worth parsing
 		return
 	}
-	m, err := e.keys.Parse(a.payload)
+	m, err := e.host.keys.Parse(a.payload)
 	switch {
 	case errors.Is(err, probe.ErrUnknownKey):
 		e.ignore(IgnoreUnknownKey)
@@ -87,35 +86,16 @@ func (e *engine) receive(a *arrival) {
 	if relayed {
 		in.size, in.payload = relayedSize(m.Size, len(a.payload)), len(a.payload)
 	}
-	in.known = e.candidatesOf(in)
+	in.known = e.peers.candidatesOf(in, e.host.sentThroughNAT(in))
 	for _, c := range in.known {
 		c.heard = now
 	}
 	e.dispatch(now, in)
 }
 
-// sentThroughNAT reports whether a node behind NAT has sent a message directly.
-func (e *engine) sentThroughNAT(in *received) bool {
-	return e.extended() && addr.IsPlaceholder(in.Sender) && in.from.Port != 0 && !in.from.Relay.IsValid()
-}
-
-// candidatesOf returns the candidates by whose path a message has come.
-func (e *engine) candidatesOf(in *received) []*candidate {
-	if e.sentThroughNAT(in) {
-		return e.byPort[netip.AddrPortFrom(in.from.Addr, in.from.Port)]
-	}
-	if !in.from.Relay.IsValid() {
-		return e.byRemote[in.from.Addr]
-	}
-	if p := e.peers[in.Sender]; p != nil && p.through(in.from.Relay) != nil {
-		return []*candidate{p.through(in.from.Relay)}
-	}
-	return nil
-}
-
 func (e *engine) dispatch(now time.Time, in *received) {
 	// The sender may use a relay while this host has a direct path, and so no candidate for that relay.
-	fromPeer := len(in.known) > 0 || in.from.Relay.IsValid() && e.peers[in.Sender] != nil
+	fromPeer := len(in.known) > 0 || in.from.Relay.IsValid() && e.peers.byName[in.Sender] != nil
 	switch t := in.Type; {
 	case t == probe.Probe:
 		e.receiveProbe(now, in)
@@ -130,11 +110,11 @@ func (e *engine) dispatch(now time.Time, in *received) {
 	case !fromPeer:
 		e.ignore(IgnoreStranger)
 	case t == probe.Trains, t == probe.Withdrawal:
-		e.trainRequests = append(e.trainRequests, in.Message)
+		e.news.trainRequests = append(e.news.trainRequests, in.Message)
 	case t == probe.Rekey && in.Nonce == noKeys:
 		e.receiveKeyless(in)
 	case t == probe.Rekey:
-		e.rekeyed = append(e.rekeyed, in.Nonce)
+		e.news.rekeyed = append(e.news.rekeyed, in.Nonce)
 	case t == probe.Locate:
 		e.receiveLocate(now, &in.Message)
 	case t == probe.Location:
@@ -145,12 +125,12 @@ func (e *engine) dispatch(now time.Time, in *received) {
 // receiveKeyless notes the peer that has lost all keys.
 func (e *engine) receiveKeyless(in *received) {
 	if in.from.Relay.IsValid() {
-		e.keyless = append(e.keyless, in.Sender)
+		e.news.keyless = append(e.news.keyless, in.Sender)
 		return
 	}
 	for _, c := range in.known {
-		if e.keys.Public() || in.Sender == c.peer.address {
-			e.keyless = append(e.keyless, c.peer.address)
+		if e.host.keys.Public() || in.Sender == c.peer.address {
+			e.news.keyless = append(e.news.keyless, c.peer.address)
 		}
 	}
 }
@@ -160,16 +140,16 @@ func (e *engine) receiveProbe(now time.Time, in *received) {
 	if onTrial(in.known) && !in.from.Relay.IsValid() {
 		reserve = acksForPeers
 	}
-	ack := probe.Message{Type: probe.Ack, Size: in.size, Nonce: in.Nonce, Reassembles: in.Reassembles && e.extended()}
+	ack := probe.Message{Type: probe.Ack, Size: in.size, Nonce: in.Nonce, Reassembles: in.Reassembles && e.host.extended()}
 	e.reply(now, in, ack, probe.Len, reserve)
-	if e.keys.Public() {
+	if e.host.keys.Public() {
 		for _, c := range in.known {
 			c.prompt(now, in.size)
 			c.peer.noteBatches(in.Batches)
 		}
 		return
 	}
-	p := e.peers[in.Sender]
+	p := e.peers.byName[in.Sender]
 	if p == nil {
 		return // not a current peer; the reply is all it needs
 	}
@@ -183,7 +163,7 @@ func (e *engine) receiveProbe(now time.Time, in *received) {
 	}
 	switch {
 	case in.from.Relay.IsValid():
-	case e.sentThroughNAT(in):
+	case e.host.sentThroughNAT(in):
 		for _, c := range in.known { // the router may have given another node's port to this one
 			if c.search != nil {
 				c.search.Revalidate()
@@ -218,16 +198,16 @@ func (e *engine) wayBack(in *received) (h hop, ok bool) {
 	h = hop{local: in.local, remote: in.from.Addr}
 	switch {
 	case in.from.Relay.IsValid():
-		relay := e.peers[in.from.Relay]
+		relay := e.peers.byName[in.from.Relay]
 		if relay == nil || relay.direct() == nil {
 			return hop{}, false
 		}
 		h = relay.direct().hop()
 		h.forwardTo = in.Sender
-	case e.sentThroughNAT(in):
+	case e.host.sentThroughNAT(in):
 		h.port = in.from.Port
-	case e.extended():
-		h.port = e.destinationPort(0)
+	case e.host.extended():
+		h.port = e.host.destinationPort(0)
 	}
 	return h, true
 }
@@ -247,11 +227,11 @@ func (e *engine) reply(now time.Time, in *received, m probe.Message, length int,
 	if !in.from.Relay.IsValid() {
 		m.Observed = in.from.Addr
 	}
-	e.emit(outgoing{hop: back, length: length, message: m, source: answerPort(&m)})
+	e.out.emit(outgoing{hop: back, length: length, message: m, source: answerPort(&m)})
 }
 
 func (e *engine) receiveAck(now time.Time, in *received) {
-	f, ok := e.flights[in.Nonce]
+	f, ok := e.flights.find(in.Nonce)
 	switch {
 	case !ok || !f.current():
 		e.ignore(IgnoreStale)
@@ -262,13 +242,13 @@ func (e *engine) receiveAck(now time.Time, in *received) {
 	case in.Size != f.probe.Size:
 		e.ignore(IgnoreWrongSize)
 		return
-	case !e.keys.Public() && in.Sender != f.candidate.peer.address:
+	case !e.host.keys.Public() && in.Sender != f.candidate.peer.address:
 		f.candidate.mistaken = now
 		f.candidate.peer.wake()
 		e.ignore(IgnoreWrongNode)
 		return
 	}
-	delete(e.flights, in.Nonce)
+	e.flights.remove(in.Nonce)
 	e.counters.ProbesAcked++
 	c := f.candidate
 	if f.zero {
@@ -289,9 +269,23 @@ func (e *engine) receiveAck(now time.Time, in *received) {
 	c.peer.wake()
 }
 
+// receiveAnswer handles the answer to a packet of a sweep or a test.
+func (e *engine) receiveAnswer(now time.Time, in *received) {
+	for _, c := range in.known {
+		if (e.host.keys.Public() || in.Sender == c.peer.address) && c.meter.answer(now, in.Nonce) {
+			c.prompt(now, 0)
+			c.peer.wake()
+			return
+		}
+	}
+	if why, ignored := e.tester.answer(in); ignored {
+		e.ignore(why)
+	}
+}
+
 // hint handles an ICMP error.
 func (e *engine) hint(now time.Time, remote netip.Addr, path int, quoted []byte) {
-	known := e.byRemote[remote]
+	known := e.peers.byRemote[remote]
 	if len(known) == 0 {
 		e.counters.HintsIgnored[HintUnknown]++
 		return
@@ -337,7 +331,7 @@ func (e *engine) noteClaim(c *candidate, path int) {
 // The kernel has already matched the quoted ports to the socket.
 func (e *engine) quotes(remote netip.Addr, quoted []byte) bool {
 	if nonce, ok := probe.QuotedNonce(quoted); ok {
-		f, out := e.flights[nonce]
+		f, out := e.flights.find(nonce)
 		return out && f.candidate.remote == remote
 	}
 	return len(quoted) >= minQuotedVXLAN && header.VXLAN(quoted).ValidVNI()

@@ -27,7 +27,7 @@ type zeroChecksum struct {
 // pollZero probes the chosen candidate without a checksum if that is due, and returns when to call it again.
 func (e *engine) pollZero(now time.Time, c *candidate) time.Time {
 	z, never := &c.zero, now.Add(time.Hour)
-	if !e.tryZero || !c.remote.Is6() || !c.usable() || !c.plain() {
+	if !e.host.tryZero || !c.remote.Is6() || !c.usable() || !c.plain() {
 		*z = zeroChecksum{}
 		return never
 	}

@@ -16,7 +16,7 @@ func TestZeroChecksum(t *testing.T) {
 	var log bytes.Buffer
 	sent, toDrop := 0, 0
 	x.prober.engine.log = slog.New(slog.NewTextHandler(&log, nil))
-	x.prober.engine.tryZero = true
+	x.prober.engine.host.tryZero = true
 	x.prober.cfg.SendZeroChecksum = func(local, remote netip.Addr, payload []byte) error {
 		if sent++; toDrop > 0 {
 			toDrop--
