@@ -12,6 +12,8 @@ import (
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/internal/diagnosis/health"
 	"github.com/overlayd/overlayd/internal/diagnosis/slowpath"
+	"github.com/overlayd/overlayd/internal/kernel/route"
+	"github.com/overlayd/overlayd/vtep/hostnet"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
 	"github.com/overlayd/overlayd/vtep/internal/nexthop"
 	"github.com/overlayd/overlayd/vtep/link"
@@ -20,6 +22,30 @@ import (
 )
 
 var segmenting = &health.Check{Message: "segmenting superframes in userspace for this device", Level: slog.LevelInfo}
+
+// fastRoutes finds the bypass of each peer: it knows the devices and the firewall of the host.
+type fastRoutes struct {
+	cfg    *Config
+	host   *host
+	routes *route.Resolver
+
+	survey        *nexthop.Survey     // nil = the next update reads the devices again
+	uplink        int                 // index of the device with the first local address; 0 = not looked up
+	offload       int                 // see Table.OffloadSize
+	firewall      *hostFirewall       // nil = there is no fast path
+	blocked       map[netip.Addr]bool // underlay addresses whose datagrams this host's firewall drops
+	blockedReader hostnet.BlockedReader
+}
+
+// open reads the firewall for the first time.
+func (f *fastRoutes) open() {
+	if f.cfg.Fast == nil {
+		return
+	}
+	// FollowFirewall reports a failure, if the VTEP starts.
+	f.firewall = readFirewall(f.cfg.Port, health.New(slog.New(slog.DiscardHandler)))
+	f.blocked, _ = f.blockedReader.Read() // as an earlier process has left them
+}
 
 // bypass is how the fast path reaches a peer.
 type bypass struct {
@@ -98,11 +124,9 @@ func (t *Table) publish() {
 		direct[id] = p.bypass.between(e, to, sourcePorts)
 	}
 	t.cfg.Publish(t.host.endpoints.addresses(), dests, direct, devices)
-	if size := offloadSize(direct); size != t.offload {
-		t.offload = size
-		for name := range t.networks {
-			t.resized[name] = true
-		}
+	if size := offloadSize(direct); size != t.fast.offload {
+		t.fast.offload = size
+		t.networks.resizeAll()
 		t.wake.Notify()
 	}
 }
@@ -111,7 +135,7 @@ func (t *Table) publish() {
 func (t *Table) OffloadSize() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.offload
+	return t.fast.offload
 }
 
 // offloadSize takes the median, so that one peer that comes or fails does not reconfigure all containers.
@@ -126,20 +150,20 @@ func offloadSize(routes []*tables.Route) int {
 	return sizes[(len(sizes)-1)/2]
 }
 
-// updateBypasses updates the bypasses of some peers, and reports whether any has changed.
-func (t *Table) updateBypasses(peers []*peer) (changed bool) {
-	if t.cfg.Fast == nil {
+// update updates the bypasses of some peers, and reports whether any has changed. total is the number of all peers.
+func (f *fastRoutes) update(peers []*peer, total int) (changed bool) {
+	if f.cfg.Fast == nil {
 		return false
 	}
 	// With many peers, small updates follow each other closely. Refresh reports a change of the devices and policies.
-	if t.survey == nil || len(t.peers) <= pathmtu.FewPeers {
-		t.survey = &nexthop.Survey{Port: t.cfg.Port}
+	if f.survey == nil || total <= pathmtu.FewPeers {
+		f.survey = &nexthop.Survey{Port: f.cfg.Port}
 	}
-	s := t.survey
+	s := f.survey
 	defer s.Close()
-	defer t.routes.Close()
+	defer f.routes.Close()
 	for _, p := range peers {
-		next := t.findBypass(s, p)
+		next := f.findBypass(s, p)
 		changed = changed || !next.equal(&p.bypass)
 		p.bypass = next // the reason can change while the route stays
 	}
@@ -147,23 +171,23 @@ func (t *Table) updateBypasses(peers []*peer) (changed bool) {
 }
 
 // firstUplink returns the index of the device that has the first local address, or 0 if the programs cannot use that.
-func (t *Table) firstUplink() int {
-	if t.uplink != 0 || len(t.host.endpoints) == 0 {
-		return t.uplink
+func (f *fastRoutes) firstUplink() int {
+	if f.uplink != 0 || len(f.host.endpoints) == 0 {
+		return f.uplink
 	}
-	name, _ := link.HasAddress(t.host.endpoints[0].Local)
+	name, _ := link.HasAddress(f.host.endpoints[0].Local)
 	if device, err := netlink.LinkByName(name); err == nil && nexthop.Supported(device) {
-		t.uplink = device.Attrs().Index
+		f.uplink = device.Attrs().Index
 	}
-	return t.uplink
+	return f.uplink
 }
 
-func (t *Table) findBypass(s *nexthop.Survey, p *peer) (b bypass) {
+func (f *fastRoutes) findBypass(s *nexthop.Survey, p *peer) (b bypass) {
 	remote := p.status.Remote
 	if addr.IsPlaceholder(remote) { // its first probe needs the program on the uplink, if the port is shared
-		return bypass{device: t.firstUplink(), reason: slowpath.Reason{ID: slowpath.NoRoute}}
+		return bypass{device: f.firstUplink(), reason: slowpath.Reason{ID: slowpath.NoRoute}}
 	}
-	e := t.host.endpoints.from(p.status.Local, remote)
+	e := f.host.endpoints.from(p.status.Local, remote)
 	if e == nil {
 		return bypass{reason: slowpath.Reason{ID: slowpath.NoRoute}}
 	}
@@ -180,11 +204,11 @@ func (t *Table) findBypass(s *nexthop.Survey, p *peer) (b bypass) {
 	if !nexthop.Supported(hop.Link) {
 		return bypass{reason: slowpath.Reason{ID: slowpath.DeviceType, Device: out.Name}}
 	}
-	if !t.host.scope.Load().Allows(out.Name, remote) { // the programs send by this device only
+	if !f.host.scope.Load().Allows(out.Name, remote) { // the programs send by this device only
 		return bypass{reason: slowpath.Reason{ID: slowpath.OutsideUnderlay}}
 	}
 	b.device = out.Index
-	if !t.cfg.FastPath() {
+	if !f.cfg.FastPath() {
 		b.reason.ID = slowpath.Disabled
 		return b
 	}
@@ -198,10 +222,10 @@ func (t *Table) findBypass(s *nexthop.Survey, p *peer) (b bypass) {
 	}
 	direct := &tables.Route{
 		Device: out.Index, RawIP: nexthop.RawIP(hop.Link), MaxPacket: hop.MaxPacket(),
-		Local: e.Local, Peer: remote, Port: p.status.Port, NextHop: hop.Neighbor, TTL: t.cfg.TTL,
+		Local: e.Local, Peer: remote, Port: p.status.Port, NextHop: hop.Neighbor, TTL: f.cfg.TTL,
 	}
-	r := t.setFilter(direct, p, out.Name)
-	b.reason = r.reason(direct, t.blocked[remote.WithZone("")])
+	r := f.setFilter(direct, p, out.Name)
+	b.reason = r.reason(direct, f.blocked[remote.WithZone("")])
 	if r.byContent {
 		return b
 	}
@@ -211,6 +235,6 @@ func (t *Table) findBypass(s *nexthop.Survey, p *peer) (b bypass) {
 	if s.SegmentsOnlyUDP(hop) {
 		direct.MaxPacket = 0
 	}
-	t.cfg.Health.SetText(segmenting, "device "+out.Name, textIf(direct.MaxPacket == 0, reason), "device", out.Name, "reason", reason)
+	f.cfg.Health.SetText(segmenting, "device "+out.Name, textIf(direct.MaxPacket == 0, reason), "device", out.Name, "reason", reason)
 	return b
 }

@@ -10,11 +10,35 @@ import (
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
 
-// cluster is what the paths depend on besides the addresses of the nodes. It is zero for a VTEP that has no keys, or no path probes.
+// cluster holds the nodes and their roles. A VTEP without keys or without path probes has only nodes.
 type cluster struct {
-	member bool       // probes are authenticated, so paths may split datagrams, and pass NAT and relays
-	self   netip.Addr // identifies this host
-	hubs   []pathmtu.Hub
+	nodes   map[netip.Addr]Node         // by name
+	sources map[netip.Addr][]netip.Addr // of the routes to each node; a cache
+	member  bool                        // probes are authenticated, so paths may split datagrams, and pass NAT and relays
+	self    netip.Addr                  // identifies this host
+	hubs    []pathmtu.Hub
+}
+
+func newCluster() cluster {
+	return cluster{nodes: map[netip.Addr]Node{}, sources: map[netip.Addr][]netip.Addr{}}
+}
+
+func (c *cluster) setNodes(nodes []Node) (changed []netip.Addr) {
+	for _, n := range nodes {
+		if slices.Equal(c.nodes[n.Address].Candidates, n.Candidates) {
+			continue
+		}
+		if len(changed) == 0 { // callers of Table.Nodes keep the old map
+			c.nodes = maps.Clone(c.nodes)
+		}
+		changed = append(changed, n.Address)
+		c.nodes[n.Address] = n
+		if len(n.Candidates) == 0 {
+			delete(c.nodes, n.Address)
+		}
+		delete(c.sources, n.Address)
+	}
+	return changed
 }
 
 func (c *cluster) behindNAT() bool { return c.member && addr.IsPlaceholder(c.self) }
@@ -27,6 +51,35 @@ func (c *cluster) hub(name netip.Addr) (isHub, relays bool) {
 		}
 	}
 	return false, false
+}
+
+// served returns the nodes that this host needs a path to without a common network. A hub needs one to every node.
+func (c *cluster) served() (names []netip.Addr) {
+	if isHub, _ := c.hub(c.self); isHub {
+		return slices.SortedFunc(maps.Keys(c.nodes), netip.Addr.Compare)
+	}
+	for _, h := range c.hubs {
+		if c.isNode(h.Address) {
+			names = append(names, h.Address)
+		}
+	}
+	return names
+}
+
+// isNode reports whether a peer is another node of this host's cluster.
+func (c *cluster) isNode(name netip.Addr) bool {
+	_, known := c.nodes[name]
+	return known && c.member
+}
+
+// usesNAT reports whether this host or another node is behind NAT.
+func (c *cluster) usesNAT() bool {
+	for name := range c.nodes {
+		if c.member && addr.IsPlaceholder(name) {
+			return true
+		}
+	}
+	return c.behindNAT()
 }
 
 // SetKeys sets the keys of path probes, and the address that identifies this host. The caller then calls Resize.
@@ -64,33 +117,10 @@ func (t *Table) followCluster() {
 	t.updateExpected()
 }
 
-// served returns the nodes that this host needs a path to without a common network. A hub needs one to every node.
-func (t *Table) served() (names []netip.Addr) {
-	if isHub, _ := t.cluster.hub(t.cluster.self); isHub {
-		return slices.SortedFunc(maps.Keys(t.nodes), netip.Addr.Compare)
-	}
-	for _, h := range t.cluster.hubs {
-		if t.isNode(h.Address) {
-			names = append(names, h.Address)
-		}
-	}
-	return names
-}
-
-// isNode reports whether a peer is another node of this host's cluster.
-func (t *Table) isNode(name netip.Addr) bool {
-	_, known := t.nodes[name]
-	return known && t.cluster.member
-}
-
 // followNAT tells Config.Symmetric which endpoints have to send from the VXLAN port.
 func (t *Table) followNAT() {
-	needed := t.cluster.behindNAT()
-	for name := range t.nodes {
-		needed = needed || t.cluster.member && addr.IsPlaceholder(name)
-	}
 	var endpoints Endpoints
-	if needed {
+	if t.cluster.usesNAT() {
 		endpoints = t.host.endpoints
 	}
 	if t.cfg.Symmetric != nil {

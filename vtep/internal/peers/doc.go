@@ -1,9 +1,12 @@
 // Package peers tracks the address, route and path MTU of each remote VTEP.
 //
-// A Table owns the nodes, the members of each network, the prober and its results, and the file that keeps these results
-// across a restart. From them it derives the destinations of the workers, the routes of the fast path and the MTU of each
-// network. It reads the host's firewall to find the routes that need leases (firewall.go, filter.go). cluster.go has the hubs,
-// and what a node behind NAT needs. slowpath.go says why a peer is not on the fast path.
+// A Table derives the destinations of the workers, the routes of the fast path and the MTU of each network from its parts:
+//
+//   - host has the local endpoints, and looks up routes (host.go).
+//   - cluster has the nodes and the hubs (cluster.go).
+//   - networks has the members of each network, and knows which networks have to change their size (networks.go).
+//   - probeResults has what the prober has found (results.go), and provenPaths keeps that across a restart (file.go).
+//   - fastRoutes knows the devices and the firewall, which decide on the fast path (bypass.go, firewall.go, filter.go).
 //
 // Any goroutine may use a Table; workers and the prober never wait for its lock. FollowFirewall starts the goroutine
 // "nftables watch". The package must not import vtep.

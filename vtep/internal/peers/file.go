@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io/fs"
 	"log/slog"
-	"maps"
 	"net/netip"
 	"os"
 	"slices"
@@ -39,10 +38,13 @@ type provenPath struct {
 	restored bool // it comes from the file, and no search has finished since
 }
 
+// provenPaths holds the proven paths by the name of the peer.
+type provenPaths map[netip.Addr]provenPath
+
 // provenTo returns the last proven path to a peer, if both hosts still have its addresses.
 func (t *Table) provenTo(name netip.Addr) (provenPath, bool) {
 	known, ok := t.proven[name]
-	current := !known.restored || known.Remote == name || slices.Contains(t.nodes[name].Candidates, known.Remote)
+	current := !known.restored || known.Remote == name || slices.Contains(t.cluster.nodes[name].Candidates, known.Remote)
 	return known, ok && current && t.host.endpoints.At(known.Local) != nil
 }
 
@@ -58,48 +60,55 @@ func (t *Table) restored(p *peer, c *pathmtu.Choice) (provenPath, bool) {
 	return known, err == nil && r.Src == known.Local
 }
 
-// load reads the file. Without it, paths start with the MTU of their route.
-func (t *Table) load() {
-	var paths map[netip.Addr]provenPath
-	b, err := os.ReadFile(t.cfg.File)
+// loadPaths reads the file. Without it, paths start with the MTU of their route.
+func loadPaths(file string, log *slog.Logger) provenPaths {
+	var stored provenPaths
+	b, err := os.ReadFile(file)
 	if err == nil {
-		err = json.Unmarshal(b, &paths)
+		err = json.Unmarshal(b, &stored)
 	}
+	paths := provenPaths{}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		t.cfg.Log.Warn("cannot read the saved path MTUs; probing the paths again, nothing to do", "file", t.cfg.File, "error", err)
-		return
+		log.Warn("cannot read the saved path MTUs; probing the paths again, nothing to do", "file", file, "error", err)
+		return paths
 	}
-	for name, p := range paths {
+	for name, p := range stored {
 		p.restored = true
 		if p.MTU >= minPath {
-			t.proven[name] = p
+			paths[name] = p
 		}
-	}
-}
-
-// records returns the proven paths in their stored form.
-func (t *Table) records() map[netip.Addr]provenPath {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	paths := maps.Clone(t.proven)
-	maps.DeleteFunc(paths, func(_ netip.Addr, p provenPath) bool { return p.fleeting })
-	for name, p := range paths {
-		p.restored = false
-		paths[name] = p
 	}
 	return paths
 }
 
+// stored returns the paths that belong into the file, in their stored form.
+func (all provenPaths) stored() provenPaths {
+	paths := provenPaths{}
+	for name, p := range all {
+		if !p.fleeting {
+			p.restored = false
+			paths[name] = p
+		}
+	}
+	return paths
+}
+
+func (t *Table) records() provenPaths {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.proven.stored()
+}
+
 // save replaces the file and reports whether that worked. It does not sync, because a lost or damaged file does no harm.
-func (t *Table) save(paths map[netip.Addr]provenPath) bool {
-	if t.cfg.File == "" {
+func (all provenPaths) save(file string, h *health.Tracker) bool {
+	if file == "" {
 		return true
 	}
-	b, _ := json.Marshal(paths) // addresses and numbers cannot fail
-	err := os.WriteFile(t.cfg.File+".new", append(b, '\n'), 0o600)
+	b, _ := json.Marshal(all) // addresses and numbers cannot fail
+	err := os.WriteFile(file+".new", append(b, '\n'), 0o600)
 	if err == nil {
-		err = os.Rename(t.cfg.File+".new", t.cfg.File)
+		err = os.Rename(file+".new", file)
 	}
-	t.cfg.Health.Set(notSaved, t.cfg.File, err)
+	h.Set(notSaved, file, err)
 	return err == nil
 }

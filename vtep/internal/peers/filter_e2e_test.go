@@ -16,6 +16,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/diagnosis/health"
+	"github.com/overlayd/overlayd/internal/kernel/route"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/internal/netfilter/firewall"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
@@ -166,15 +167,15 @@ func TestFilterOfEachAddress(t *testing.T) {
 				ip addr add 2001:db8::1/64 dev eth1 nodad; nft 'table inet fw { chain c { type filter hook input priority 0; `+tt.rules+`; }; }'`)
 			linktest.Carrier(t, "eth1")
 			h := health.New(slog.New(slog.DiscardHandler))
-			table := &Table{
-				cfg: Config{Tables: forward.NewTables(), Health: h}, firewall: readFirewall(header.VXLANPort, h), blocked: map[netip.Addr]bool{tt.blocked: true},
-				host: host{port: header.VXLANPort, endpoints: Endpoints{&underlay.Endpoint{Local: here}, {Local: spare}, {Local: here6}}},
+			fast := &fastRoutes{
+				cfg: &Config{Tables: forward.NewTables(), Health: h}, firewall: readFirewall(header.VXLANPort, h), blocked: map[netip.Addr]bool{tt.blocked: true},
+				host: &host{port: header.VXLANPort, endpoints: Endpoints{&underlay.Endpoint{Local: here}, {Local: spare}, {Local: here6}}}, routes: new(route.Resolver),
 			}
-			p := &peer{id: table.cfg.Tables.AddVTEP(there, 1500), status: Status{Address: there, Remote: there}}
+			p := &peer{id: fast.cfg.Tables.AddVTEP(there, 1500), status: Status{Address: there, Remote: there}}
 			p.networks = map[*network]bool{{Network: Network{VNI: 42}}: true}
-			table.cfg.Tables.SetVTEP(p.id, forward.VTEPAddress{Addr: there, Path: 1500, Accept: []netip.Addr{second, there6}})
+			fast.cfg.Tables.SetVTEP(p.id, forward.VTEPAddress{Addr: there, Path: 1500, Accept: []netip.Addr{second, there6}})
 			route := &tables.Route{Local: here, Peer: there}
-			table.setFilter(route, p, "eth0")
+			fast.setFilter(route, p, "eth0")
 			got := [4]string{fmt.Sprint(route.Filter), sockets, sockets, sockets}
 			for i, a := range []netip.Addr{there, second, there6} {
 				if f, ok := route.From[a]; ok {

@@ -40,39 +40,39 @@ var (
 )
 
 // setFilter completes the route to a peer, and returns the ruling on it.
-func (t *Table) setFilter(route *tables.Route, p *peer, device string) ruling {
+func (f *fastRoutes) setFilter(route *tables.Route, p *peer, device string) ruling {
 	used := path{device: device, local: route.Local.WithZone(""), remote: route.Peer.WithZone(""), vni: anyVNI}
-	r := t.firewall.on(used)
+	r := f.firewall.on(used)
 	for n := range p.networks {
 		used.vni = n.VNI
-		if r.byVNI && t.firewall.on(used).filter == 0 {
+		if r.byVNI && f.firewall.on(used).filter == 0 {
 			route.Exempt = append(route.Exempt, n.VNI)
 		}
 	}
 	slices.Sort(route.Exempt)
-	route.Filter, p.byVNI = t.withDrops(r.filter, used.remote), r.byVNI
+	route.Filter, p.byVNI = f.withDrops(r.filter, used.remote), r.byVNI
 	route.From, route.Closed = map[netip.Addr]tables.Filter{}, map[netip.Addr][]netip.Addr{}
-	for _, source := range t.sourcesOf(p) {
+	for _, source := range f.sourcesOf(p) {
 		in := path{device: device, local: used.local, remote: source.WithZone(""), vni: anyVNI, incoming: true}
 		if source != route.Peer {
-			back, _ := t.host.route(&t.routes, source) // the sockets also accept a source whose route leaves the scope
-			e := t.host.endpoints.from(back.Src, source)
+			back, _ := f.host.route(f.routes, source) // the sockets also accept a source whose route leaves the scope
+			e := f.host.endpoints.from(back.Src, source)
 			if e == nil || back.Device == "" {
 				continue
 			}
 			in.device, in.local = back.Device, e.Local.WithZone("")
 		}
-		t.admitSource(route, p, in)
+		f.admitSource(route, p, in)
 	}
 	text := textIf(r.perPacket != nil, r.perPacket)
-	t.cfg.Health.SetText(perPacket, "firewall to "+p.status.Address.String(), text, "peer", p.status.Address, "rule", text,
+	f.cfg.Health.SetText(perPacket, "firewall to "+p.status.Address.String(), text, "peer", p.status.Address, "rule", text,
 		"stops_with_daemon", r.byContent)
 	return r
 }
 
 // sourcesOf returns the addresses from which a peer's datagrams are accepted.
-func (t *Table) sourcesOf(p *peer) []netip.Addr {
-	v := t.cfg.Tables.VTEP(p.id)
+func (f *fastRoutes) sourcesOf(p *peer) []netip.Addr {
+	v := f.cfg.Tables.VTEP(p.id)
 	all := slices.Concat([]netip.Addr{p.status.Remote, p.status.Address}, v.Accept)
 	for _, at := range v.AcceptPorts {
 		all = append(all, at.Addr())
@@ -84,23 +84,23 @@ func (t *Table) sourcesOf(p *peer) []netip.Addr {
 
 // withDrops tightens a filter if the kernel drops the datagrams of an address. Its drops count for more than a prediction. They also
 // keep a peer in an ipset blocked without the daemon.
-func (t *Table) withDrops(f tables.Filter, remote netip.Addr) tables.Filter {
-	if t.blocked[remote] && f&tables.Strict == 0 {
-		f |= tables.Leased | tables.Strict | tables.Renewed
+func (f *fastRoutes) withDrops(filter tables.Filter, remote netip.Addr) tables.Filter {
+	if f.blocked[remote] && filter&tables.Strict == 0 {
+		filter |= tables.Leased | tables.Strict | tables.Renewed
 	}
-	return f
+	return filter
 }
 
 // admitSource adds the source of an incoming path to the route, unless its datagrams have to take the sockets. An exemption holds
 // for all sources of a peer, and a lease for all addresses of this host, so the rules must agree with that.
-func (t *Table) admitSource(route *tables.Route, p *peer, in path) {
+func (f *fastRoutes) admitSource(route *tables.Route, p *peer, in path) {
 	on := func(local netip.Addr, vni addr.VNI) ruling {
-		r := t.firewall.on(path{in.device, local, in.remote, vni, true})
+		r := f.firewall.on(path{in.device, local, in.remote, vni, true})
 		p.byVNI = p.byVNI || r.byVNI
 		return r
 	}
 	r := on(in.local, anyVNI)
-	filter := t.withDrops(r.filter, in.remote)
+	filter := f.withDrops(r.filter, in.remote)
 	contradictsExemption := func(vni addr.VNI) bool { return filter != r.filter || on(in.local, vni).filter != 0 }
 	if in.remote == route.Peer.WithZone("") {
 		filter = route.Filter
@@ -108,7 +108,7 @@ func (t *Table) admitSource(route *tables.Route, p *peer, in path) {
 		return
 	}
 	var closed []netip.Addr // the other addresses of this host at which the fast path must not accept the source
-	for _, e := range t.host.endpoints {
+	for _, e := range f.host.endpoints {
 		local := e.Local.WithZone("")
 		if local == in.local || local.Is4() != in.remote.Is4() {
 			continue
@@ -188,7 +188,7 @@ func (t *Table) FollowFirewall(ctx context.Context) {
 func (t *Table) rereadFirewall() bool {
 	next := readFirewall(t.cfg.Port, t.cfg.Health)
 	t.mu.Lock()
-	old := maps.Clone(t.firewall.rulings)
+	old := maps.Clone(t.fast.firewall.rulings)
 	t.mu.Unlock()
 	same := len(old) > 0
 	for p, was := range old { // without the lock: large sets take long
@@ -197,35 +197,35 @@ func (t *Table) rereadFirewall() bool {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	same = same && len(t.firewall.rulings) == len(old)
-	t.firewall = next
-	if !same && t.updateBypasses(t.peers) {
+	same = same && len(t.fast.firewall.rulings) == len(old)
+	t.fast.firewall = next
+	if !same && t.fast.update(t.peers, len(t.peers)) {
 		t.publish()
 	}
 	return next.rules != nil
 }
 
-// findBlocked notes the peers of which the firewall has lately dropped all datagrams in one direction.
-func (t *Table) findBlocked() {
-	if t.cfg.Fast == nil || len(t.peers) == 0 {
-		return
+// findBlocked notes the peers of which the firewall has lately dropped all datagrams in one direction, and returns those for
+// which that has changed.
+func (f *fastRoutes) findBlocked(peers []*peer) (changed []*peer) {
+	if f.cfg.Fast == nil || len(peers) == 0 {
+		return nil
 	}
-	blocked, err := t.blockedReader.Read()
+	blocked, err := f.blockedReader.Read()
 	if err != nil { // such as a kernel without nftables
-		return
+		return nil
 	}
-	if len(blocked) == 0 && len(t.blocked) == 0 {
-		return
+	if len(blocked) == 0 && len(f.blocked) == 0 {
+		return nil
 	}
-	var changed []*peer
-	for _, p := range t.peers {
+	for _, p := range peers {
 		remote := p.status.Remote.WithZone("")
-		if slices.ContainsFunc(t.sourcesOf(p), func(a netip.Addr) bool { return blocked[a.WithZone("")] != t.blocked[a.WithZone("")] }) {
+		if slices.ContainsFunc(f.sourcesOf(p), func(a netip.Addr) bool { return blocked[a.WithZone("")] != f.blocked[a.WithZone("")] }) {
 			changed = append(changed, p)
 		}
-		t.cfg.Health.SetText(firewalled, "firewall to "+p.status.Address.String(), textIf(blocked[remote], "dropped"),
-			"peer", p.status.Address, "address", p.status.Remote, "port", t.cfg.Port)
+		f.cfg.Health.SetText(firewalled, "firewall to "+p.status.Address.String(), textIf(blocked[remote], "dropped"),
+			"peer", p.status.Address, "address", p.status.Remote, "port", f.cfg.Port)
 	}
-	t.blocked = blocked
-	t.update(changed...)
+	f.blocked = blocked
+	return changed
 }

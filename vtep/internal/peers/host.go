@@ -161,12 +161,12 @@ func (t *Table) SetEndpoints(endpoints Endpoints) {
 	t.host.mu.Lock()
 	t.host.endpoints = endpoints
 	t.host.mu.Unlock()
-	t.device, t.uplink = 0, 0
+	t.networks.device, t.fast.uplink = 0, 0
 	t.followNAT()
 	if t.host.scope.Load() != nil { // the route from a new address may leave it
 		t.update(t.peers...)
 	} else {
-		t.updateBypasses(t.peers) // the firewall may close a new address
+		t.fast.update(t.peers, len(t.peers)) // the firewall may close a new address
 	}
 	t.publish()
 	t.feed()
@@ -201,19 +201,19 @@ func (t *Table) Sources(reread bool) ([]netip.Addr, error) {
 		return found, err
 	}
 	defer t.routes.Close()
-	for _, name := range slices.SortedFunc(maps.Keys(t.nodes), netip.Addr.Compare) {
+	for _, name := range slices.SortedFunc(maps.Keys(t.cluster.nodes), netip.Addr.Compare) {
 		if addr.IsPlaceholder(name) { // its private addresses say nothing about this host's underlay
 			continue
 		}
-		if _, cached := t.sources[name]; reread || !cached {
-			t.sources[name] = nil
-			for _, a := range t.nodes[name].Candidates {
+		if _, cached := t.cluster.sources[name]; reread || !cached {
+			t.cluster.sources[name] = nil
+			for _, a := range t.cluster.nodes[name].Candidates {
 				if r, err := t.routes.Lookup(route.Flow{Dst: a, Port: t.cfg.Port}); err == nil && r.Device != "lo" {
-					t.sources[name] = append(t.sources[name], r.Src)
+					t.cluster.sources[name] = append(t.cluster.sources[name], r.Src)
 				}
 			}
 		}
-		for _, a := range t.sources[name] {
+		for _, a := range t.cluster.sources[name] {
 			if len(found) < maxDerived && !slices.Contains(found, a) {
 				found, err = append(found, a), nil
 			}

@@ -52,22 +52,81 @@ func (n *network) narrowest() *peer {
 
 func (n *network) subject(p *peer) string { return n.Name + " to " + p.status.Address.String() }
 
+// networks holds the networks, and knows which of them may have to change their size.
+type networks struct {
+	byName   map[string]*network
+	added    int             // networks so far
+	alone    map[string]bool // those without peers
+	resized  map[string]bool // those whose MTU or GSO size may have changed
+	device   mtu.PathMTU     // of the device with the first local address; 0 = not looked up
+	expected [2]size         // for networks without peers: the narrowest path that splits, and the narrowest that does not
+}
+
+func newNetworks() networks {
+	return networks{byName: map[string]*network{}, alone: map[string]bool{}, resized: map[string]bool{}}
+}
+
+func (all *networks) add(c Network) *network {
+	all.added++
+	all.byName[c.Name] = &network{Network: c, order: all.added}
+	return all.byName[c.Name]
+}
+
+func (all *networks) remove(name string) {
+	delete(all.byName, name)
+	delete(all.resized, name)
+}
+
+func (all *networks) resizeAll() {
+	for name := range all.byName {
+		all.resized[name] = true
+	}
+}
+
+// deviceMTU returns the MTU of the device that has the first local address.
+func (all *networks) deviceMTU(local netip.Addr) mtu.PathMTU {
+	if all.device != 0 {
+		return all.device
+	}
+	all.device = fallbackPath
+	if dev, ok := link.HasAddress(local); ok && dev != "lo" {
+		if m, err := link.MTU(dev); err == nil {
+			all.device = mtu.PathMTU(m)
+		}
+	}
+	return all.device
+}
+
+// expect sets the sizes that networks without peers start with.
+func (all *networks) expect(least [2]size) {
+	if least != all.expected {
+		all.expected = least
+		maps.Copy(all.resized, all.alone)
+	}
+}
+
+// expectedFor returns the expected size that limits a network most.
+func (all *networks) expectedFor(n *network) size {
+	if all.expected[1].narrower(all.expected[0], n.Sealed) {
+		return all.expected[1]
+	}
+	return all.expected[0]
+}
+
 // SetMembers sets the peers of a new or existing network, and returns their IDs.
 func (t *Table) SetMembers(c Network, names []netip.Addr) (ids []fdb.VTEPID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	n, known := t.networks[c.Name]
+	n, known := t.networks.byName[c.Name]
 	if !known {
-		t.added++
-		n = &network{Network: c, order: t.added}
-		t.networks[c.Name] = n
+		n = t.networks.add(c)
 		if !c.Sandbox {
 			t.host.taps.Store(c.Device, true)
 		}
 	}
 	t.setMembers(n, t.add(names...))
 	if len(names) == 0 {
-		t.alone[n.Name] = true
+		t.networks.alone[n.Name] = true
 		t.updateExpected()
 		return nil
 	}
@@ -99,7 +158,7 @@ func (t *Table) setMembers(n *network, peers []*peer) {
 		}
 	}
 	n.peers = peers
-	delete(t.alone, n.Name)
+	delete(t.networks.alone, n.Name)
 	if changed {
 		t.feed()
 	}
@@ -110,10 +169,9 @@ func (t *Table) setMembers(n *network, peers []*peer) {
 func (t *Table) RemoveNetwork(name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if n := t.networks[name]; n != nil {
+	if n := t.networks.byName[name]; n != nil {
 		t.setMembers(n, nil)
-		delete(t.networks, name)
-		delete(t.resized, name)
+		t.networks.remove(name)
 		if !n.Sandbox {
 			t.host.taps.Delete(n.Device)
 		}
@@ -125,7 +183,7 @@ func (t *Table) RemoveNetwork(name string) {
 func (t *Table) MTU(name string) (mtu.OverlayMTU, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	switch n := t.networks[name]; {
+	switch n := t.networks.byName[name]; {
 	case n.MTU != 0:
 		for _, p := range n.peers {
 			fits, err := n.fitting(p.size())
@@ -141,11 +199,7 @@ func (t *Table) MTU(name string) (mtu.OverlayMTU, error) {
 		}
 		return m, nil
 	case n.Sandbox:
-		least := t.expected[0]
-		if t.expected[1].narrower(least, n.Sealed) {
-			least = t.expected[1]
-		}
-		return n.fitting(least)
+		return n.fitting(t.networks.expectedFor(n))
 	default:
 		return n.fitting(size{path: fallbackPath, family: t.host.family()})
 	}
@@ -154,35 +208,27 @@ func (t *Table) MTU(name string) (mtu.OverlayMTU, error) {
 // Resize calls apply for each network whose MTU or GSO size may have changed. The next call repeats those for which apply returns false.
 func (t *Table) Resize(apply func(network string) bool) {
 	t.mu.Lock()
-	names := slices.Sorted(maps.Keys(t.resized))
-	clear(t.resized)
+	names := slices.Sorted(maps.Keys(t.networks.resized))
+	clear(t.networks.resized)
 	t.mu.Unlock()
 	names = slices.DeleteFunc(names, apply)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, name := range names {
-		t.resized[name] = true
+		t.networks.resized[name] = true
 	}
 }
 
 // updateExpected derives the size that networks without peers will probably need later, so that their MTU need not change
 // then. It follows from the underlay device and from the paths to the nodes that are probed already.
 func (t *Table) updateExpected() {
-	if len(t.alone) == 0 || len(t.host.endpoints) == 0 {
+	if len(t.networks.alone) == 0 || len(t.host.endpoints) == 0 {
 		return
 	}
 	local := t.host.endpoints[0].Local
-	if t.device == 0 {
-		t.device = fallbackPath
-		if dev, ok := link.HasAddress(local); ok && dev != "lo" {
-			if m, err := link.MTU(dev); err == nil {
-				t.device = mtu.PathMTU(m)
-			}
-		}
-	}
-	own := size{t.device, mtu.FamilyOf(local), t.cluster.member}
+	own := size{t.networks.deviceMTU(local), mtu.FamilyOf(local), t.cluster.member}
 	least := [2]size{own, own}
-	for name := range t.probed {
+	for name := range t.probes.byName {
 		known, ok := t.provenTo(name)
 		s, kind := size{known.MTU, mtu.FamilyOf(known.Remote), known.Splits}, 1
 		if s.splits {
@@ -192,8 +238,5 @@ func (t *Table) updateExpected() {
 			least[kind] = s
 		}
 	}
-	if least != t.expected {
-		t.expected = least
-		maps.Copy(t.resized, t.alone)
-	}
+	t.networks.expect(least)
 }

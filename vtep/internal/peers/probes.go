@@ -47,15 +47,6 @@ var (
 	}
 )
 
-// probed is a peer or node that the prober knows.
-type probed struct {
-	choice    pathmtu.Choice  // the result in use; zero = none yet
-	held      *pathmtu.Choice // a newer one that is held back
-	heldUntil time.Time
-	muteSince time.Time // since when it sends frames but answers no probes
-	reported  bool      // noAnswer is set
-}
-
 func subject(name netip.Addr) string { return "path to " + name.String() }
 
 // isProof reports whether a choice is the result of a finished search.
@@ -69,13 +60,6 @@ func withRelayHeader(path mtu.PathMTU, relay netip.Addr) mtu.PathMTU {
 		return path + header.RelayLen
 	}
 	return path
-}
-
-func (t *Table) choice(name netip.Addr) (pathmtu.Choice, bool) {
-	if p := t.probed[name]; p != nil {
-		return p.choice, p.choice.Remote.IsValid()
-	}
-	return pathmtu.Choice{}, false
 }
 
 func (t *Table) openProber(cfg pathmtu.Config) (err error) {
@@ -96,7 +80,7 @@ func (t *Table) openProber(cfg pathmtu.Config) (err error) {
 	cfg.Traffic = t.traffic
 	// The prober must not block here, or it would measure the delay as path RTT.
 	cfg.Changed = func(c pathmtu.Choice) {
-		t.results.Store(c.Peer, c)
+		t.probes.latest.Store(c.Peer, c)
 		t.wake.Notify()
 	}
 	t.Prober, err = pathmtu.New(cfg)
@@ -111,7 +95,7 @@ func (t *Table) traffic(name netip.Addr) uint64 {
 		return 0
 	}
 	v := t.cfg.Tables.VTEP(id)
-	if t.manyPeers.Load() {
+	if t.probes.many.Load() {
 		return v.Unicast()
 	}
 	return v.Unicast() + v.Sent() // Sent alone lacks the frames that had no route
@@ -142,31 +126,25 @@ func (t *Table) feed() {
 		return
 	}
 	t.followNAT()
-	served := t.served()
+	served := t.cluster.served()
 	t.add(served...) // the packet path has to know them too
 	names := append(t.members(), served...)
-	if len(t.nodes) <= maxIdleNodes {
-		names = slices.AppendSeq(names, maps.Keys(t.nodes))
+	if len(t.cluster.nodes) <= maxIdleNodes {
+		names = slices.AppendSeq(names, maps.Keys(t.cluster.nodes))
 	}
 	slices.SortFunc(names, netip.Addr.Compare)
-	old, list := t.probed, make([]pathmtu.Peer, 0, len(names))
-	t.probed = make(map[netip.Addr]*probed, len(names))
-	for _, name := range slices.Compact(names) {
-		t.probed[name] = old[name]
-		if old[name] == nil {
-			t.probed[name] = new(probed)
-		}
-		delete(old, name)
+	names = slices.Compact(names)
+	gone, list := t.probes.setPeers(names), make([]pathmtu.Peer, 0, len(names))
+	for _, name := range names {
 		// Skip addresses that this host also has, because probes would loop back.
 		own := func(a netip.Addr) bool { return t.host.endpoints.At(a) != nil }
-		_, isNode := t.nodes[name]
+		_, isNode := t.cluster.nodes[name]
 		list = append(list, pathmtu.Peer{
-			Address: name, Candidates: slices.DeleteFunc(slices.Clone(t.nodes[name].Candidates), own), Node: isNode,
+			Address: name, Candidates: slices.DeleteFunc(slices.Clone(t.cluster.nodes[name].Candidates), own), Node: isNode,
 		})
 	}
-	t.manyPeers.Store(len(list) > pathmtu.FewPeers)
 	t.Prober.SetPeers(list)
-	for name := range old {
+	for name := range gone {
 		t.cfg.Health.Forget(subject(name))
 	}
 	t.updateExpected()
@@ -178,7 +156,7 @@ func (t *Table) Run(ctx context.Context, resize func()) {
 	loop.Run(ctx, t.wake, func() time.Duration {
 		began := time.Now()
 		wait, resized := t.applyResults(began)
-		if now := t.records(); !maps.Equal(now, saved) && t.save(now) {
+		if now := t.records(); !maps.Equal(now, saved) && now.save(t.cfg.File, t.cfg.Health) {
 			saved = now
 		}
 		rest := min(restPerWork*time.Since(began), longestRest)
@@ -200,18 +178,10 @@ func (t *Table) Run(ctx context.Context, resize func()) {
 func (t *Table) applyResults(now time.Time) (wait time.Duration, resized bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for name := range t.results.Range {
-		c, _ := t.results.LoadAndDelete(name)
-		if p := t.probed[name.(netip.Addr)]; p != nil { // otherwise the result comes too late
-			if p.held == nil {
-				p.heldUntil = now.Add(searchGrace)
-			}
-			p.held = new(c.(pathmtu.Choice))
-		}
-	}
+	t.probes.hold(now)
 	wait = loop.Idle
 	var changed []netip.Addr
-	for name, p := range t.probed {
+	for name, p := range t.probes.byName {
 		if p.held == nil {
 			continue
 		}
@@ -233,14 +203,14 @@ func (t *Table) applyResults(now time.Time) (wait time.Duration, resized bool) {
 	}
 	peers := t.find(changed...)
 	for _, p := range peers {
-		p.known.holds = len(t.peers) > pathmtu.FewPeers && p.known.confirmedBy(&t.probed[p.status.Address].choice)
+		p.known.holds = len(t.peers) > pathmtu.FewPeers && p.known.confirmedBy(&t.probes.byName[p.status.Address].choice)
 	}
 	t.update(peers...)
 	for _, p := range peers {
 		p.known.holds = false
 	}
 	t.updateExpected()
-	return wait, len(t.resized) > 0
+	return wait, len(t.networks.resized) > 0
 }
 
 // isPremature reports whether a choice is likely to be replaced at once: it makes packets smaller while the search goes on,
@@ -265,8 +235,8 @@ func (t *Table) Check(now time.Time) {
 	if now.Sub(t.filter.read) >= filterEvery {
 		t.filter.update(now)
 	}
-	t.findBlocked()
-	for name, p := range t.probed {
+	t.update(t.fast.findBlocked(t.peers)...)
+	for name, p := range t.probes.byName {
 		if p.choice.State != pathmtu.StateUnanswered && !p.reported && p.muteSince.IsZero() {
 			continue
 		}
@@ -288,7 +258,7 @@ func (t *Table) Check(now time.Time) {
 		}
 	}
 	for name, known := range t.proven {
-		if t.probed[name] == nil && (!known.restored || now.Sub(t.cfg.Start) >= restoreFor) {
+		if t.probes.byName[name] == nil && (!known.restored || now.Sub(t.cfg.Start) >= restoreFor) {
 			delete(t.proven, name)
 			t.wake.Notify()
 		}

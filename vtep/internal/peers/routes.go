@@ -56,7 +56,7 @@ func (t *Table) routeTo(p *peer, remote netip.Addr) (link.Route, error) {
 func (t *Table) Refresh() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.device, t.uplink, t.survey = 0, 0, nil
+	t.networks.device, t.fast.uplink, t.fast.survey = 0, 0, nil
 	t.update(t.peers...)
 	t.updateExpected()
 	if t.Prober != nil {
@@ -86,12 +86,12 @@ func (t *Table) update(peers ...*peer) {
 		moved = moved || p.destination() != was
 		if p.size() != size {
 			for n := range p.networks {
-				t.resized[n.Name] = true
+				t.networks.resized[n.Name] = true
 			}
 		}
 	}
 	t.cfg.Tables.SetVTEPs(addresses)
-	if t.updateBypasses(peers) || moved {
+	if t.fast.update(peers, len(t.peers)) || moved {
 		t.publish()
 	}
 	t.cfg.Fast.SyncPeers()
@@ -100,7 +100,7 @@ func (t *Table) update(peers ...*peer) {
 // readRoute looks up the route to a peer, and returns its address and path MTU for the forwarding tables.
 func (t *Table) readRoute(p *peer) forward.VTEPAddress {
 	name := p.status.Address
-	c, probed := t.choice(name)
+	c, probed := t.probes.choice(name)
 	restored, isRestored := t.restored(p, &c)
 	a := t.addressOf(p, &c, probed)
 	if isRestored {
@@ -160,7 +160,7 @@ func (t *Table) readRoute(p *peer) forward.VTEPAddress {
 // addressOf returns where the datagrams for a peer go, and from where they may come. probed says that c is valid.
 func (t *Table) addressOf(p *peer, c *pathmtu.Choice, probed bool) forward.VTEPAddress {
 	name := p.status.Address
-	a := forward.VTEPAddress{Path: t.cfg.Tables.VTEP(p.id).Path, Node: t.isNode(name)}
+	a := forward.VTEPAddress{Path: t.cfg.Tables.VTEP(p.id).Path, Node: t.cluster.isNode(name)}
 	_, relays := t.cluster.hub(name)
 	a.Relay = relays && a.Node
 	switch {
@@ -171,7 +171,7 @@ func (t *Table) addressOf(p *peer, c *pathmtu.Choice, probed bool) forward.VTEPA
 	case addr.IsPlaceholder(name): // its private addresses may be any host's
 		a.Addr, a.Splits = name, a.Node
 	default:
-		a.Addr, a.Accept, a.Splits = t.assumed(name), t.nodes[name].Candidates, a.Node
+		a.Addr, a.Accept, a.Splits = t.assumed(name), t.cluster.nodes[name].Candidates, a.Node
 	}
 	return a
 }
@@ -201,7 +201,7 @@ func (p *peer) follow(c *pathmtu.Choice, probed bool, route mtu.PathMTU) (learne
 
 // assumed returns the address to use for a peer before path probes have a result, or without them.
 func (t *Table) assumed(name netip.Addr) netip.Addr {
-	local, candidates := t.host.endpoints, t.nodes[name].Candidates
+	local, candidates := t.host.endpoints, t.cluster.nodes[name].Candidates
 	usable := func(a netip.Addr) bool {
 		if local.from(netip.Addr{}, a) == nil || local.At(a) != nil {
 			return false

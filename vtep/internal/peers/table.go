@@ -2,11 +2,8 @@ package peers
 
 import (
 	"log/slog"
-	"maps"
 	"net/netip"
-	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/overlayd/overlayd/dataplane/fdb"
@@ -15,9 +12,7 @@ import (
 	"github.com/overlayd/overlayd/internal/diagnosis/health"
 	"github.com/overlayd/overlayd/internal/kernel/route"
 	"github.com/overlayd/overlayd/internal/loop"
-	"github.com/overlayd/overlayd/vtep/hostnet"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
-	"github.com/overlayd/overlayd/vtep/internal/nexthop"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 	"github.com/overlayd/overlayd/vtep/underlay"
 )
@@ -57,39 +52,23 @@ type Node struct {
 	Candidates []netip.Addr
 }
 
-// Table holds the remote VTEPs.
+// Table holds the remote VTEPs. Each of its parts has one job, and none of them knows the Table.
 type Table struct {
 	Prober *pathmtu.Prober // nil = path probes are off
 
-	cfg     Config
-	host    host
-	results sync.Map    // the prober's latest pathmtu.Choice for each peer, until Run takes it
-	wake    loop.Signal // of Run
-
-	manyPeers atomic.Bool // more than pathmtu.FewPeers are probed
+	cfg  Config
+	host host
+	wake loop.Signal // of Run
 
 	mu       sync.Mutex
-	peers    []*peer             // indexed by fdb.VTEPID
-	nodes    map[netip.Addr]Node // by name
+	peers    []*peer        // indexed by fdb.VTEPID
+	routes   route.Resolver // closed at the end of each update
 	cluster  cluster
-	sources  map[netip.Addr][]netip.Addr // of the routes to each node; a cache
-	probed   map[netip.Addr]*probed      // by name
-	proven   map[netip.Addr]provenPath   // by name
-	networks map[string]*network
-	added    int                 // networks so far
-	alone    map[string]bool     // networks without peers
-	resized  map[string]bool     // networks whose MTU or GSO size may have changed
-	offload  int                 // see OffloadSize
-	device   mtu.PathMTU         // of the device with the first local address; 0 = not looked up
-	blocked  map[netip.Addr]bool // underlay addresses whose datagrams this host's firewall drops
-	uplink   int                 // index of that device; 0 = not looked up
-	expected [2]size             // for networks without peers: the narrowest path that splits, and the narrowest that does not
+	networks networks
+	probes   probeResults
+	proven   provenPaths
+	fast     fastRoutes
 	filter   rpFilter
-	firewall *hostFirewall // nil = there is no fast path
-
-	survey        *nexthop.Survey // nil = the next update reads the devices again
-	routes        route.Resolver  // closed at the end of each update
-	blockedReader hostnet.BlockedReader
 }
 
 // peer is a VTEP that has an ID in the forwarding tables.
@@ -114,19 +93,14 @@ type peer struct {
 func New(cfg Config, endpoints Endpoints) (*Table, error) {
 	t := &Table{
 		cfg: cfg, host: host{port: cfg.Port, endpoints: endpoints}, wake: loop.NewSignal(),
-		nodes: map[netip.Addr]Node{}, sources: map[netip.Addr][]netip.Addr{},
-		probed: map[netip.Addr]*probed{}, proven: map[netip.Addr]provenPath{},
-		networks: map[string]*network{}, alone: map[string]bool{}, resized: map[string]bool{},
+		cluster: newCluster(), networks: newNetworks(), proven: provenPaths{},
 	}
-	if cfg.Fast != nil {
-		// FollowFirewall reports a failure, if the VTEP starts.
-		t.firewall = readFirewall(cfg.Port, health.New(slog.New(slog.DiscardHandler)))
-		t.blocked, _ = t.blockedReader.Read() // as an earlier process has left them
-	}
+	t.fast = fastRoutes{cfg: &t.cfg, host: &t.host, routes: &t.routes}
+	t.fast.open()
 	if cfg.Probes == nil {
 		return t, nil
 	}
-	t.load()
+	t.proven = loadPaths(cfg.File, cfg.Log)
 	return t, t.openProber(*cfg.Probes)
 }
 
@@ -137,7 +111,7 @@ func (t *Table) Close() {
 	for _, p := range t.peers {
 		clear(p.networks)
 	}
-	t.blockedReader.Close()
+	t.fast.blockedReader.Close()
 }
 
 // SetNodes records the addresses of nodes, removes those without candidates, and returns the names of those that have changed. The
@@ -145,28 +119,14 @@ func (t *Table) Close() {
 func (t *Table) SetNodes(nodes ...Node) (changed []netip.Addr) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, n := range nodes {
-		if slices.Equal(t.nodes[n.Address].Candidates, n.Candidates) {
-			continue
-		}
-		if len(changed) == 0 { // callers of Nodes keep the old map
-			t.nodes = maps.Clone(t.nodes)
-		}
-		changed = append(changed, n.Address)
-		t.nodes[n.Address] = n
-		if len(n.Candidates) == 0 {
-			delete(t.nodes, n.Address)
-		}
-		delete(t.sources, n.Address)
-	}
-	return changed
+	return t.cluster.setNodes(nodes)
 }
 
 // Nodes returns the nodes by name. The map does not change.
 func (t *Table) Nodes() map[netip.Addr]Node {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.nodes
+	return t.cluster.nodes
 }
 
 // ID returns the ID of the VTEP with this name. It takes no lock.

@@ -85,7 +85,7 @@ func openRig(t *testing.T, saved string) *rig {
 
 // report passes a result of the prober, and lets the grace period end.
 func (r *rig) report(c pathmtu.Choice) {
-	r.results.Store(c.Peer, c)
+	r.probes.latest.Store(c.Peer, c)
 	r.applyResults(r.now)
 	r.now = r.now.Add(searchGrace)
 	r.applyResults(r.now)
@@ -205,7 +205,7 @@ func TestRestoredAddress(t *testing.T) {
 	r.SetMembers(blue, []netip.Addr{there})
 	r.report(unanswered(false))
 	r.want("at the start", second, 1400, 1350)
-	r.results.Store(there, proof(there, 1500))
+	r.probes.latest.Store(there, proof(there, 1500))
 	if wait, _ := r.applyResults(r.now); wait != searchGrace {
 		t.Errorf("the result is held for %v", wait)
 	}
@@ -295,8 +295,8 @@ func TestResultsThatComeTooLate(t *testing.T) {
 	r.setNode(other, other)
 	r.report(pathmtu.Choice{Peer: other, Remote: other})
 	r.report(proof(there, 1400))
-	if _, ok := r.choice(other); !ok || len(r.probed) != 1 || len(r.proven) != 0 {
-		t.Errorf("probed %+v, proven %+v", r.probed, r.proven)
+	if _, ok := r.probes.choice(other); !ok || len(r.probes.byName) != 1 || len(r.proven) != 0 {
+		t.Errorf("probed %+v, proven %+v", r.probes.byName, r.proven)
 	}
 }
 
