@@ -47,6 +47,8 @@ type local struct {
 	GossipKeys  [][]byte       `json:"gossip_keys"` // last known; the first key encrypts
 	Joined      uint64         `json:"joined"`      // state index at which this node joined
 	Machine     string         `json:"machine"`     // see machineID; "" = unknown
+	// Remotes has the names and addresses, with ports, that the operator gave to join and to locate. See keepRemotes.
+	Remotes []string `json:"remotes,omitempty"`
 	// VXLANPort is the cluster's port; 0 = the default, or the configuration set the port at join time.
 	VXLANPort uint16 `json:"vxlan_port,omitempty"`
 	// BehindNAT is the mark with which the node joined. The state has the present one.

@@ -18,7 +18,8 @@ import (
 const maxLocated = 32
 
 // Locate tells this member where other nodes of its cluster are now. remotes are hosts, with or without the control port. It needs no
-// quorum, and the nodes have to prove their identity. It returns a result for each remote.
+// quorum, and the nodes have to prove their identity. It returns a result for each remote. The node keeps the remotes that answer, and
+// tries them again whenever it loses its managers.
 func (n *Node) Locate(ctx context.Context, remotes []string) ([]*overlaydv1.Location, error) {
 	m, err := n.current()
 	if err != nil {
@@ -39,15 +40,22 @@ func (n *Node) Locate(ctx context.Context, remotes []string) ([]*overlaydv1.Loca
 		addresses = append(addresses, address)
 	}
 	var out []*overlaydv1.Location
+	var answered []string
 	for _, a := range peer.AskAll(addresses, func(address string) (string, error) { return m.locate(ctx, address) }) {
 		l := &overlaydv1.Location{Remote: a.From, Node: a.Value}
 		if a.Err != nil {
 			l.Problem = a.Err.Error()
+		} else {
+			answered = append(answered, a.From)
 		}
 		out = append(out, l)
 	}
 	m.sync.Request()
-	return out, nil
+	if len(answered) == 0 {
+		return out, nil
+	}
+	m.file.set(func(l *local) { l.keepRemotes(answered) })
+	return out, m.file.save()
 }
 
 // controlAddress returns a remote as host:port.

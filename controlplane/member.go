@@ -179,6 +179,7 @@ func (m *member) run(ctx context.Context, started chan<- error) (err error) {
 		group.Go(func() error { m.creds.renewLoop(ctx); return nil })
 		group.Go(func() error { m.noteEarlyNetworks(ctx, m.earlyDue); return nil })
 		group.Go(func() error { m.roleLoop(ctx, listener); return nil })
+		group.Go(func() error { m.searchManagers(ctx); return nil })
 		if m.node.cfg.LANs != nil {
 			group.Go(func() error { m.sendBeacons(ctx); return nil })
 			group.Go(func() error { m.answerBeacons(ctx); return nil })

@@ -54,6 +54,9 @@ type Choice struct {
 	Stated  []netip.Addr `json:"stated,omitempty"` // configured by the operator
 	Derived bool         `json:"derived"`          // interface addresses are derived from the host's routes
 	Toward  netip.Addr   `json:"toward"`           // the route to this address is preferred; invalid = the default route
+
+	Names    []string     `json:"names,omitempty"`    // DNS names that the operator has configured
+	Resolved []netip.Addr `json:"resolved,omitempty"` // the part of Stated that Names last resolved to
 }
 
 // Tokens holds the join tokens. Keep them secret.
@@ -200,6 +203,7 @@ func (n *Node) Join(ctx context.Context, token string, remotes []string, o Optio
 	}
 	l.ClusterID, l.GossipKeys, l.Managers = creds.ClusterID(), res.GossipKeys, peer.ManagersFromWire(res.Managers)
 	l.Joined, l.EarlyNetworks, l.BehindNAT = res.Node.GetIndex(), res.EarlyNetworks, res.Node.GetBehindNat()
+	l.keepRemotes(remotes)
 	m, err := n.saveIdentity(l, creds)
 	if err != nil {
 		return nil, err
@@ -255,7 +259,10 @@ func (m *member) rejoin(ctx context.Context, t identity.Token, remotes []string,
 	if err := m.creds.replace(ctx, func(*identity.Credentials) (*identity.Credentials, error) { return creds, nil }); err != nil {
 		return nil, err
 	}
-	m.file.set(func(l *local) { l.Joined = res.Node.GetIndex() })
+	m.file.set(func(l *local) {
+		l.Joined = res.Node.GetIndex()
+		l.keepRemotes(remotes)
+	})
 	if err := m.creds.useKeys(res.GossipKeys, res.Managers); err != nil {
 		return nil, err
 	}

@@ -1,0 +1,78 @@
+package controlplane
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
+	"github.com/overlayd/overlayd/internal/loop"
+)
+
+// The state has only addresses that a manager had when this node last heard from it. A node that has lost its managers therefore calls
+// the remotes that its operator gave, and resolves their names each time. Whoever answers has to prove its identity.
+
+const (
+	// maxRemotes limits the remotes that a node keeps.
+	maxRemotes = maxLocated
+	// The pause between two searches grows from firstSearch to slowestSearch. The latter bounds the time from a change in DNS to the call.
+	firstSearch, slowestSearch = 2 * time.Second, 15 * time.Second
+)
+
+// keepRemotes puts hosts, with or without the control port, in front of the known remotes.
+func (l *local) keepRemotes(remotes []string) {
+	var all []string
+	for _, remote := range slices.Concat(remotes, l.Remotes) {
+		address, err := controlAddress(remote, DefaultControlPort)
+		if err == nil && !slices.Contains(all, address) {
+			all = append(all, address)
+		}
+	}
+	// Only a name follows its host, so no number of addresses may displace one.
+	names := slices.DeleteFunc(slices.Clone(all), isAddress)
+	addresses := slices.DeleteFunc(all, func(remote string) bool { return !isAddress(remote) })
+	all = append(names, addresses...)
+	l.Remotes = all[:min(len(all), maxRemotes)]
+}
+
+func isAddress(remote string) bool {
+	host, _, _ := net.SplitHostPort(remote) // controlAddress has checked it
+	_, err := netip.ParseAddr(host)
+	return err == nil
+}
+
+// lostManagers reports whether no manager answers this node. Gossip alone may take long to tell, so a node behind NAT also goes by its
+// connections to the hubs.
+func (m *member) lostManagers() bool {
+	return m.isolated() || m.peers.BehindNAT() && !m.tunnel.Connected()
+}
+
+// searchManagers calls the remotes while this node has lost its managers, until ctx ends.
+func (m *member) searchManagers(ctx context.Context) {
+	backoff := loop.Backoff{Min: firstSearch, Max: slowestSearch, Jitter: true}
+	for wait := firstSearch; loop.Sleep(ctx, wait); {
+		if !m.lostManagers() {
+			backoff.Reset()
+			wait = loop.UntilWhole(time.Now(), beaconEvery)
+			continue
+		}
+		found := false
+		for _, a := range peer.AskAll(m.remotes(), func(address string) (string, error) { return m.locate(ctx, address) }) {
+			m.log.Debug("looking for the managers", "remote", a.From, "peer", a.Value, "error", a.Err)
+			found = found || a.Err == nil
+		}
+		if found {
+			m.sync.Request()
+		}
+		wait = backoff.Fail(time.Now())
+	}
+}
+
+// remotes returns the places, as host:port, at which this node looks for lost managers. It leaves out the addresses that all calls to
+// the managers try anyway.
+func (m *member) remotes() []string {
+	tried := m.peers.ManagerAddresses()
+	return slices.DeleteFunc(slices.Clone(m.file.get().Remotes), func(remote string) bool { return slices.Contains(tried, remote) })
+}
