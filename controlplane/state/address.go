@@ -3,6 +3,7 @@ package state
 import (
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/dataplane/addr"
@@ -27,4 +28,13 @@ func Addresses(n *statev1.Node) []netip.Addr {
 		}
 	}
 	return out
+}
+
+// checkDNSName refuses a name that cannot be the host of host:port. "" is no name.
+func checkDNSName(name string) *refusal {
+	const maxLen = 254 // with a final dot
+	if len(name) > maxLen || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-_.") != "" {
+		return invalid("dns_name", "%s is not a DNS name: give at most %d lower-case letters, digits, hyphens and dots", show(name), maxLen)
+	}
+	return nil
 }

@@ -92,7 +92,7 @@ func (n *node) digest() uint64 {
 	return make(form, 0, 512).text("node").number(n.id).text(m.Name).number(uint64(m.Role)).number(uint64(m.Availability)).
 		texts(m.Addresses).number(uint64(m.ControlPort)).number(uint64(m.GossipPort)).number(uint64(m.VxlanPort)).
 		text(string(m.PublicKey)).number(m.Index).time(m.Joined).
-		later("behind NAT", yes(m.BehindNat)).later("relay", some(uint32(m.Relay))).sum()
+		later("behind NAT", yes(m.BehindNat)).later("relay", some(uint32(m.Relay))).later("DNS name", m.DnsName).sum()
 }
 
 func (n *network) digest() uint64 {

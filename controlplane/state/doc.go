@@ -12,7 +12,7 @@
 //
 // Files:
 //
-//   - commands: store.go (Apply), then networks.go, nodes.go, endpoints.go, services.go, policies.go, secrets.go, version.go
+//   - commands: store.go (Apply), then networks.go, nodes.go, endpoints.go, services.go, policies.go, secrets.go, settings.go, version.go
 //   - records and validation: network.go, node.go, endpoint.go, aliases.go, rights.go, workload.go, docker.go, check.go
 //   - how nodes are reached: address.go, nat.go
 //   - allocation: ipam.go, bitmap.go; lookup: tables.go, index.go

@@ -10,9 +10,11 @@ import (
 )
 
 func (c *command) createNetwork(k *statev1.CreateNetwork) *refusal {
+	// Every network is created here, so no client, plugin or stale replica can miss the setting.
+	encrypted := k.Encrypted || c.settings.encryptNetworks
 	m := &statev1.Network{
 		Name: k.Name, Vni: k.Vni, Subnets: k.Subnets, Gateways: k.Gateways, Mtu: k.Mtu, Mss: k.Mss, Index: c.index, Created: c.time,
-		WayOut: k.WayOut, Metadata: k.Metadata, FloodRate: k.FloodRate, Encrypted: k.Encrypted,
+		WayOut: k.WayOut, Metadata: k.Metadata, FloodRate: k.FloodRate, Encrypted: encrypted,
 		ServiceAddresses: k.ServiceAddresses, Docker: k.Docker, Ingress: k.Ingress,
 		Id: formatID(c.newID("network", func(id uint64) bool { return c.segments[id] != nil })),
 	}

@@ -60,7 +60,7 @@ func parseNode(m *statev1.Node) (*node, *refusal) {
 	if m.Availability != statev1.Availability_AVAILABILITY_ACTIVE && m.Availability != statev1.Availability_AVAILABILITY_DRAIN {
 		return nil, invalid("availability", "%d is not an availability: choose active or drain", m.Availability)
 	}
-	if bad := checkNAT(m); bad != nil {
+	if bad := cmp.Or(checkNAT(m), checkDNSName(m.DnsName)); bad != nil {
 		return nil, bad
 	}
 	addrs, bad := parseAddresses("addresses", m.Addresses)
@@ -87,6 +87,7 @@ func parseNode(m *statev1.Node) (*node, *refusal) {
 		Id: m.Id, Name: m.Name, Role: m.Role, Availability: m.Availability,
 		ControlPort: m.ControlPort, GossipPort: m.GossipPort, VxlanPort: m.VxlanPort,
 		PublicKey: bytes.Clone(m.PublicKey), Index: m.Index, Joined: joined, BehindNat: m.BehindNat, Relay: m.Relay,
+		DnsName: m.DnsName,
 	}}
 	for _, a := range addrs {
 		n.msg.Addresses = append(n.msg.Addresses, a.String())

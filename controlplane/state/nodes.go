@@ -30,6 +30,7 @@ func (c *command) bootstrap(k *statev1.Bootstrap) *refusal {
 	if c.version > c.clusterVersion {
 		c.changeVersion(c.version)
 	}
+	c.changeSettings(settingsOf(k.Settings))
 	c.store.secrets = mergeSecrets(nil, k.Secrets, c.index)
 	c.commitNode(n)
 	return nil
@@ -100,6 +101,9 @@ func (c *command) updateNode(k *statev1.UpdateNode) *refusal {
 	if k.Relay != nil {
 		m.Relay = *k.Relay
 	}
+	if k.DnsName != nil {
+		m.DnsName = *k.DnsName
+	}
 	n, bad := parseNode(m)
 	if bad != nil {
 		return bad
@@ -133,7 +137,7 @@ func (c *command) changeNode(old, n *node) *refusal {
 func sameNode(a, b *statev1.Node) bool {
 	sameIdentity := a.Name == b.Name && a.Role == b.Role && bytes.Equal(a.PublicKey, b.PublicKey)
 	samePorts := a.ControlPort == b.ControlPort && a.GossipPort == b.GossipPort && a.VxlanPort == b.VxlanPort
-	sameReach := a.BehindNat == b.BehindNat && a.Relay == b.Relay && slices.Equal(a.Addresses, b.Addresses)
+	sameReach := a.BehindNat == b.BehindNat && a.Relay == b.Relay && a.DnsName == b.DnsName && slices.Equal(a.Addresses, b.Addresses)
 	return sameIdentity && samePorts && sameReach && a.Availability == b.Availability
 }
 

@@ -98,7 +98,7 @@ func (c *content) applyDelta(d *statev1.Delta, index uint64) (undo func(), err e
 		d.Node != nil, d.RemovedNode != "",
 		d.Endpoint != nil, d.RemovedEndpoint != "",
 		d.Policy != nil, d.RemovedPolicy != nil,
-		d.Rules != 0,
+		d.Rules != 0, d.Settings != nil,
 	}
 	for _, is := range present {
 		if is {
@@ -122,6 +122,8 @@ func (c *content) applyDelta(d *statev1.Delta, index uint64) (undo func(), err e
 		return c.applyPolicyRemoval(d.RemovedPolicy)
 	case d.Rules != 0:
 		return c.applyVersion(d.Rules)
+	case d.Settings != nil:
+		return c.putSettings(settingsOf(d.Settings)), nil
 	}
 	return c.applyRemoval(d)
 }

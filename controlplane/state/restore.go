@@ -330,6 +330,7 @@ func (x *restored) addHeader(h *statev1.SnapshotHeader) error {
 	}
 	x.clusterID, x.index = h.ClusterId, h.Previous
 	x.setVersion(h.Version)
+	x.putSettings(settingsOf(h.Settings))
 	return nil
 }
 

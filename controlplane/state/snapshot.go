@@ -33,7 +33,9 @@ type Frozen struct {
 // metadata.
 func (c *content) freeze() *Frozen {
 	return &Frozen{
-		header:    &statev1.SnapshotHeader{Version: c.clusterVersion, ClusterId: c.clusterID, Index: c.index, Previous: c.index},
+		header: &statev1.SnapshotHeader{
+			Version: c.clusterVersion, ClusterId: c.clusterID, Index: c.index, Previous: c.index, Settings: c.settings.stored(),
+		},
 		nodes:     c.nodes.Clone(),
 		networks:  c.networks.Clone(),
 		endpoints: c.byID.Clone(),

@@ -176,6 +176,8 @@ func kindOf(cmd *statev1.Command) func(*command) *refusal {
 		return func(c *command) *refusal { return c.setService(k.SetService).under("set_service") }
 	case *statev1.Command_SetPolicies:
 		return func(c *command) *refusal { return c.setPolicies(k.SetPolicies).under("set_policies") }
+	case *statev1.Command_UpdateSettings:
+		return func(c *command) *refusal { return c.updateSettings(k.UpdateSettings).under("update_settings") }
 	case *statev1.Command_RaiseRules:
 		return func(c *command) *refusal { return c.raiseRules(k.RaiseRules).under("raise_rules") }
 	}

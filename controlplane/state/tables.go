@@ -28,6 +28,7 @@ type content struct {
 	clusterID      string
 	index          uint64 // index of the last entry that changed the content
 	clusterVersion uint32 // active cluster version; set by setVersion
+	settings       settings
 
 	nodes     *btree.BTreeG[*node]
 	nodeNames map[string]*node
@@ -35,7 +36,7 @@ type content struct {
 	nodeAddrs *btree.BTreeG[nodeAddr]
 	managers  int
 	behindNAT int    // nodes
-	nodeSum   uint64 // sum of the digests of the nodes, the cluster version and the policies
+	nodeSum   uint64 // sum of the digests of the nodes, the cluster version, the settings and the policies
 
 	networks *btree.BTreeG[*network]
 	segments map[uint64]*segment

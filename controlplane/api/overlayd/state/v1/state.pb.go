@@ -234,7 +234,7 @@ func (x Error_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Error_Kind.Descriptor instead.
 func (Error_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{36, 0}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{38, 0}
 }
 
 // Network is one virtual Ethernet segment.
@@ -512,8 +512,9 @@ type Node struct {
 	Index        uint64                 `protobuf:"varint,10,opt,name=index,proto3" json:"index,omitempty"`
 	Joined       *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=joined,proto3" json:"joined,omitempty"`
 	// The node is a worker that accepts no connections. Its addresses are private: other nodes may have the same ones.
-	BehindNat     bool  `protobuf:"varint,12,opt,name=behind_nat,json=behindNat,proto3" json:"behind_nat,omitempty"`
-	Relay         Relay `protobuf:"varint,13,opt,name=relay,proto3,enum=overlayd.state.v1.Relay" json:"relay,omitempty"`
+	BehindNat     bool   `protobuf:"varint,12,opt,name=behind_nat,json=behindNat,proto3" json:"behind_nat,omitempty"`
+	Relay         Relay  `protobuf:"varint,13,opt,name=relay,proto3,enum=overlayd.state.v1.Relay" json:"relay,omitempty"`
+	DnsName       string `protobuf:"bytes,14,opt,name=dns_name,json=dnsName,proto3" json:"dns_name,omitempty"` // a name that follows the node when its addresses change; "" = none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -639,6 +640,58 @@ func (x *Node) GetRelay() Relay {
 	return Relay_RELAY_UNSPECIFIED
 }
 
+func (x *Node) GetDnsName() string {
+	if x != nil {
+		return x.DnsName
+	}
+	return ""
+}
+
+// Settings are the choices that hold for the whole cluster.
+type Settings struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	EncryptNetworks bool                   `protobuf:"varint,1,opt,name=encrypt_networks,json=encryptNetworks,proto3" json:"encrypt_networks,omitempty"` // every network that is created is encrypted
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *Settings) Reset() {
+	*x = Settings{}
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Settings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Settings) ProtoMessage() {}
+
+func (x *Settings) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Settings.ProtoReflect.Descriptor instead.
+func (*Settings) Descriptor() ([]byte, []int) {
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Settings) GetEncryptNetworks() bool {
+	if x != nil {
+		return x.EncryptNetworks
+	}
+	return false
+}
+
 // Endpoint is one container interface on a network.
 type Endpoint struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -668,7 +721,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[3]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -680,7 +733,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[3]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -693,7 +746,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{3}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Endpoint) GetId() string {
@@ -833,7 +886,7 @@ type Traits struct {
 
 func (x *Traits) Reset() {
 	*x = Traits{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[4]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -845,7 +898,7 @@ func (x *Traits) String() string {
 func (*Traits) ProtoMessage() {}
 
 func (x *Traits) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[4]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -858,7 +911,7 @@ func (x *Traits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Traits.ProtoReflect.Descriptor instead.
 func (*Traits) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{4}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Traits) GetLabels() []string {
@@ -888,7 +941,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[5]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -900,7 +953,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[5]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -913,7 +966,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{5}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Policy) GetNetwork() string {
@@ -958,7 +1011,7 @@ type Container struct {
 
 func (x *Container) Reset() {
 	*x = Container{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[6]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -970,7 +1023,7 @@ func (x *Container) String() string {
 func (*Container) ProtoMessage() {}
 
 func (x *Container) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[6]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -983,7 +1036,7 @@ func (x *Container) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Container.ProtoReflect.Descriptor instead.
 func (*Container) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{6}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Container) GetName() string {
@@ -1040,7 +1093,7 @@ type Service struct {
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[7]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1052,7 +1105,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[7]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1065,7 +1118,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{7}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Service) GetName() string {
@@ -1149,7 +1202,7 @@ type Listen struct {
 
 func (x *Listen) Reset() {
 	*x = Listen{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[8]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1161,7 +1214,7 @@ func (x *Listen) String() string {
 func (*Listen) ProtoMessage() {}
 
 func (x *Listen) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[8]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1174,7 +1227,7 @@ func (x *Listen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Listen.ProtoReflect.Descriptor instead.
 func (*Listen) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{8}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Listen) GetPrefixes() []string {
@@ -1203,7 +1256,7 @@ type ServicePort struct {
 
 func (x *ServicePort) Reset() {
 	*x = ServicePort{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[9]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1215,7 +1268,7 @@ func (x *ServicePort) String() string {
 func (*ServicePort) ProtoMessage() {}
 
 func (x *ServicePort) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[9]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1228,7 +1281,7 @@ func (x *ServicePort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePort.ProtoReflect.Descriptor instead.
 func (*ServicePort) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{9}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ServicePort) GetProtocol() uint32 {
@@ -1269,7 +1322,7 @@ type Secrets struct {
 
 func (x *Secrets) Reset() {
 	*x = Secrets{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[10]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1281,7 +1334,7 @@ func (x *Secrets) String() string {
 func (*Secrets) ProtoMessage() {}
 
 func (x *Secrets) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[10]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1294,7 +1347,7 @@ func (x *Secrets) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Secrets.ProtoReflect.Descriptor instead.
 func (*Secrets) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{10}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Secrets) GetCaCertificate() []byte {
@@ -1365,7 +1418,7 @@ type Succession struct {
 
 func (x *Succession) Reset() {
 	*x = Succession{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[11]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1377,7 +1430,7 @@ func (x *Succession) String() string {
 func (*Succession) ProtoMessage() {}
 
 func (x *Succession) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[11]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1390,7 +1443,7 @@ func (x *Succession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Succession.ProtoReflect.Descriptor instead.
 func (*Succession) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{11}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Succession) GetCertificate() []byte {
@@ -1427,7 +1480,7 @@ type GossipRotation struct {
 
 func (x *GossipRotation) Reset() {
 	*x = GossipRotation{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[12]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1439,7 +1492,7 @@ func (x *GossipRotation) String() string {
 func (*GossipRotation) ProtoMessage() {}
 
 func (x *GossipRotation) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[12]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1452,7 +1505,7 @@ func (x *GossipRotation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GossipRotation.ProtoReflect.Descriptor instead.
 func (*GossipRotation) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{12}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *GossipRotation) GetSince() *timestamppb.Timestamp {
@@ -1503,6 +1556,7 @@ type Command struct {
 	//	*Command_UpdateNetwork
 	//	*Command_SetService
 	//	*Command_SetPolicies
+	//	*Command_UpdateSettings
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1510,7 +1564,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[13]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1522,7 +1576,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[13]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1535,7 +1589,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{13}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Command) GetVersion() uint32 {
@@ -1726,6 +1780,15 @@ func (x *Command) GetSetPolicies() *SetPolicies {
 	return nil
 }
 
+func (x *Command) GetUpdateSettings() *UpdateSettings {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_UpdateSettings); ok {
+			return x.UpdateSettings
+		}
+	}
+	return nil
+}
+
 type isCommand_Kind interface {
 	isCommand_Kind()
 }
@@ -1798,6 +1861,10 @@ type Command_SetPolicies struct {
 	SetPolicies *SetPolicies `protobuf:"bytes,27,opt,name=set_policies,json=setPolicies,proto3,oneof"`
 }
 
+type Command_UpdateSettings struct {
+	UpdateSettings *UpdateSettings `protobuf:"bytes,28,opt,name=update_settings,json=updateSettings,proto3,oneof"`
+}
+
 func (*Command_Bootstrap) isCommand_Kind() {}
 
 func (*Command_AddNode) isCommand_Kind() {}
@@ -1832,19 +1899,22 @@ func (*Command_SetService) isCommand_Kind() {}
 
 func (*Command_SetPolicies) isCommand_Kind() {}
 
+func (*Command_UpdateSettings) isCommand_Kind() {}
+
 // Bootstrap creates the cluster at the command's version. It is valid only as the first command.
 type Bootstrap struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // 16 hexadecimal digits
 	Node          *Node                  `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`                            // the first manager
 	Secrets       *Secrets               `protobuf:"bytes,3,opt,name=secrets,proto3" json:"secrets,omitempty"`
+	Settings      *Settings              `protobuf:"bytes,4,opt,name=settings,proto3" json:"settings,omitempty"` // unset = the defaults
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Bootstrap) Reset() {
 	*x = Bootstrap{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[14]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1856,7 +1926,7 @@ func (x *Bootstrap) String() string {
 func (*Bootstrap) ProtoMessage() {}
 
 func (x *Bootstrap) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[14]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1869,7 +1939,7 @@ func (x *Bootstrap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bootstrap.ProtoReflect.Descriptor instead.
 func (*Bootstrap) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{14}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Bootstrap) GetClusterId() string {
@@ -1893,6 +1963,58 @@ func (x *Bootstrap) GetSecrets() *Secrets {
 	return nil
 }
 
+func (x *Bootstrap) GetSettings() *Settings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+// UpdateSettings changes the fields that are set.
+type UpdateSettings struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	EncryptNetworks *bool                  `protobuf:"varint,1,opt,name=encrypt_networks,json=encryptNetworks,proto3,oneof" json:"encrypt_networks,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *UpdateSettings) Reset() {
+	*x = UpdateSettings{}
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateSettings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateSettings) ProtoMessage() {}
+
+func (x *UpdateSettings) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateSettings.ProtoReflect.Descriptor instead.
+func (*UpdateSettings) Descriptor() ([]byte, []int) {
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *UpdateSettings) GetEncryptNetworks() bool {
+	if x != nil && x.EncryptNetworks != nil {
+		return *x.EncryptNetworks
+	}
+	return false
+}
+
 // AddNode adds a member. If the ID and public key match an existing node, it updates that node.
 type AddNode struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1903,7 +2025,7 @@ type AddNode struct {
 
 func (x *AddNode) Reset() {
 	*x = AddNode{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[15]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1915,7 +2037,7 @@ func (x *AddNode) String() string {
 func (*AddNode) ProtoMessage() {}
 
 func (x *AddNode) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[15]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1928,7 +2050,7 @@ func (x *AddNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNode.ProtoReflect.Descriptor instead.
 func (*AddNode) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{15}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *AddNode) GetNode() *Node {
@@ -1949,13 +2071,14 @@ type UpdateNode struct {
 	PublicKey     []byte                 `protobuf:"bytes,6,opt,name=public_key,json=publicKey,proto3" json:"public_key,omitempty"`                           // empty = unchanged
 	BehindNat     *bool                  `protobuf:"varint,7,opt,name=behind_nat,json=behindNat,proto3,oneof" json:"behind_nat,omitempty"`                    // unset = unchanged
 	Relay         *Relay                 `protobuf:"varint,8,opt,name=relay,proto3,enum=overlayd.state.v1.Relay,oneof" json:"relay,omitempty"`                // unset = unchanged
+	DnsName       *string                `protobuf:"bytes,9,opt,name=dns_name,json=dnsName,proto3,oneof" json:"dns_name,omitempty"`                           // unset = unchanged; "" = none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UpdateNode) Reset() {
 	*x = UpdateNode{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[16]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1967,7 +2090,7 @@ func (x *UpdateNode) String() string {
 func (*UpdateNode) ProtoMessage() {}
 
 func (x *UpdateNode) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[16]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1980,7 +2103,7 @@ func (x *UpdateNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNode.ProtoReflect.Descriptor instead.
 func (*UpdateNode) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{16}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *UpdateNode) GetId() string {
@@ -2039,6 +2162,13 @@ func (x *UpdateNode) GetRelay() Relay {
 	return Relay_RELAY_UNSPECIFIED
 }
 
+func (x *UpdateNode) GetDnsName() string {
+	if x != nil && x.DnsName != nil {
+		return *x.DnsName
+	}
+	return ""
+}
+
 // RemoveNode removes a member and its endpoints. Without force, the node may have only gateway interfaces and spare
 // endpoints.
 type RemoveNode struct {
@@ -2051,7 +2181,7 @@ type RemoveNode struct {
 
 func (x *RemoveNode) Reset() {
 	*x = RemoveNode{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[17]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2063,7 +2193,7 @@ func (x *RemoveNode) String() string {
 func (*RemoveNode) ProtoMessage() {}
 
 func (x *RemoveNode) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[17]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2076,7 +2206,7 @@ func (x *RemoveNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNode.ProtoReflect.Descriptor instead.
 func (*RemoveNode) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{17}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RemoveNode) GetId() string {
@@ -2106,7 +2236,7 @@ type CreateNetwork struct {
 	WayOut           bool                   `protobuf:"varint,12,opt,name=way_out,json=wayOut,proto3" json:"way_out,omitempty"`
 	Metadata         bool                   `protobuf:"varint,13,opt,name=metadata,proto3" json:"metadata,omitempty"`
 	FloodRate        uint32                 `protobuf:"varint,14,opt,name=flood_rate,json=floodRate,proto3" json:"flood_rate,omitempty"` // at most 1,000,000
-	Encrypted        bool                   `protobuf:"varint,15,opt,name=encrypted,proto3" json:"encrypted,omitempty"`
+	Encrypted        bool                   `protobuf:"varint,15,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                  // false = as in Settings
 	ServiceAddresses bool                   `protobuf:"varint,16,opt,name=service_addresses,json=serviceAddresses,proto3" json:"service_addresses,omitempty"`
 	Docker           *DockerNetwork         `protobuf:"bytes,17,opt,name=docker,proto3" json:"docker,omitempty"`
 	Ingress          bool                   `protobuf:"varint,18,opt,name=ingress,proto3" json:"ingress,omitempty"`
@@ -2116,7 +2246,7 @@ type CreateNetwork struct {
 
 func (x *CreateNetwork) Reset() {
 	*x = CreateNetwork{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[18]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2128,7 +2258,7 @@ func (x *CreateNetwork) String() string {
 func (*CreateNetwork) ProtoMessage() {}
 
 func (x *CreateNetwork) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[18]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2141,7 +2271,7 @@ func (x *CreateNetwork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNetwork.ProtoReflect.Descriptor instead.
 func (*CreateNetwork) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{18}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CreateNetwork) GetName() string {
@@ -2249,7 +2379,7 @@ type UpdateNetwork struct {
 
 func (x *UpdateNetwork) Reset() {
 	*x = UpdateNetwork{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[19]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2261,7 +2391,7 @@ func (x *UpdateNetwork) String() string {
 func (*UpdateNetwork) ProtoMessage() {}
 
 func (x *UpdateNetwork) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[19]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2274,7 +2404,7 @@ func (x *UpdateNetwork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNetwork.ProtoReflect.Descriptor instead.
 func (*UpdateNetwork) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{19}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *UpdateNetwork) GetId() string {
@@ -2322,7 +2452,7 @@ type RemoveNetwork struct {
 
 func (x *RemoveNetwork) Reset() {
 	*x = RemoveNetwork{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[20]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2334,7 +2464,7 @@ func (x *RemoveNetwork) String() string {
 func (*RemoveNetwork) ProtoMessage() {}
 
 func (x *RemoveNetwork) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[20]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2347,7 +2477,7 @@ func (x *RemoveNetwork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNetwork.ProtoReflect.Descriptor instead.
 func (*RemoveNetwork) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{20}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RemoveNetwork) GetId() string {
@@ -2379,7 +2509,7 @@ type AddEndpoint struct {
 
 func (x *AddEndpoint) Reset() {
 	*x = AddEndpoint{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[21]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2391,7 +2521,7 @@ func (x *AddEndpoint) String() string {
 func (*AddEndpoint) ProtoMessage() {}
 
 func (x *AddEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[21]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2404,7 +2534,7 @@ func (x *AddEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddEndpoint.ProtoReflect.Descriptor instead.
 func (*AddEndpoint) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{21}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *AddEndpoint) GetNetwork() string {
@@ -2508,7 +2638,7 @@ type UpdateEndpoint struct {
 
 func (x *UpdateEndpoint) Reset() {
 	*x = UpdateEndpoint{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[22]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2520,7 +2650,7 @@ func (x *UpdateEndpoint) String() string {
 func (*UpdateEndpoint) ProtoMessage() {}
 
 func (x *UpdateEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[22]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2533,7 +2663,7 @@ func (x *UpdateEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateEndpoint.ProtoReflect.Descriptor instead.
 func (*UpdateEndpoint) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{22}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *UpdateEndpoint) GetId() string {
@@ -2603,7 +2733,7 @@ type SetPolicies struct {
 
 func (x *SetPolicies) Reset() {
 	*x = SetPolicies{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[23]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2615,7 +2745,7 @@ func (x *SetPolicies) String() string {
 func (*SetPolicies) ProtoMessage() {}
 
 func (x *SetPolicies) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[23]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2628,7 +2758,7 @@ func (x *SetPolicies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPolicies.ProtoReflect.Descriptor instead.
 func (*SetPolicies) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{23}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SetPolicies) GetPut() []*Policy {
@@ -2657,7 +2787,7 @@ type SetService struct {
 
 func (x *SetService) Reset() {
 	*x = SetService{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[24]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2669,7 +2799,7 @@ func (x *SetService) String() string {
 func (*SetService) ProtoMessage() {}
 
 func (x *SetService) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[24]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2682,7 +2812,7 @@ func (x *SetService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetService.ProtoReflect.Descriptor instead.
 func (*SetService) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{24}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SetService) GetNetwork() string {
@@ -2716,7 +2846,7 @@ type MACs struct {
 
 func (x *MACs) Reset() {
 	*x = MACs{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[25]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2728,7 +2858,7 @@ func (x *MACs) String() string {
 func (*MACs) ProtoMessage() {}
 
 func (x *MACs) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[25]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2741,7 +2871,7 @@ func (x *MACs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MACs.ProtoReflect.Descriptor instead.
 func (*MACs) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{25}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *MACs) GetMacs() [][]byte {
@@ -2761,7 +2891,7 @@ type Addresses struct {
 
 func (x *Addresses) Reset() {
 	*x = Addresses{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[26]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2773,7 +2903,7 @@ func (x *Addresses) String() string {
 func (*Addresses) ProtoMessage() {}
 
 func (x *Addresses) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[26]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2786,7 +2916,7 @@ func (x *Addresses) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Addresses.ProtoReflect.Descriptor instead.
 func (*Addresses) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{26}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Addresses) GetPrefixes() []string {
@@ -2807,7 +2937,7 @@ type Taken struct {
 
 func (x *Taken) Reset() {
 	*x = Taken{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[27]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2819,7 +2949,7 @@ func (x *Taken) String() string {
 func (*Taken) ProtoMessage() {}
 
 func (x *Taken) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[27]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2832,7 +2962,7 @@ func (x *Taken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Taken.ProtoReflect.Descriptor instead.
 func (*Taken) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{27}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Taken) GetName() string {
@@ -2852,7 +2982,7 @@ type Aliases struct {
 
 func (x *Aliases) Reset() {
 	*x = Aliases{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[28]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2864,7 +2994,7 @@ func (x *Aliases) String() string {
 func (*Aliases) ProtoMessage() {}
 
 func (x *Aliases) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[28]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2877,7 +3007,7 @@ func (x *Aliases) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Aliases.ProtoReflect.Descriptor instead.
 func (*Aliases) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{28}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Aliases) GetNames() []string {
@@ -2898,7 +3028,7 @@ type ConfirmEndpoint struct {
 
 func (x *ConfirmEndpoint) Reset() {
 	*x = ConfirmEndpoint{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[29]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2910,7 +3040,7 @@ func (x *ConfirmEndpoint) String() string {
 func (*ConfirmEndpoint) ProtoMessage() {}
 
 func (x *ConfirmEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[29]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2923,7 +3053,7 @@ func (x *ConfirmEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmEndpoint.ProtoReflect.Descriptor instead.
 func (*ConfirmEndpoint) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{29}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ConfirmEndpoint) GetId() string {
@@ -2952,7 +3082,7 @@ type MoveEndpoint struct {
 
 func (x *MoveEndpoint) Reset() {
 	*x = MoveEndpoint{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[30]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2964,7 +3094,7 @@ func (x *MoveEndpoint) String() string {
 func (*MoveEndpoint) ProtoMessage() {}
 
 func (x *MoveEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[30]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2977,7 +3107,7 @@ func (x *MoveEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveEndpoint.ProtoReflect.Descriptor instead.
 func (*MoveEndpoint) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{30}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *MoveEndpoint) GetId() string {
@@ -3011,7 +3141,7 @@ type RemoveEndpoint struct {
 
 func (x *RemoveEndpoint) Reset() {
 	*x = RemoveEndpoint{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[31]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3023,7 +3153,7 @@ func (x *RemoveEndpoint) String() string {
 func (*RemoveEndpoint) ProtoMessage() {}
 
 func (x *RemoveEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[31]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3036,7 +3166,7 @@ func (x *RemoveEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveEndpoint.ProtoReflect.Descriptor instead.
 func (*RemoveEndpoint) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{31}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RemoveEndpoint) GetId() string {
@@ -3057,7 +3187,7 @@ type CollectLeases struct {
 
 func (x *CollectLeases) Reset() {
 	*x = CollectLeases{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[32]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3069,7 +3199,7 @@ func (x *CollectLeases) String() string {
 func (*CollectLeases) ProtoMessage() {}
 
 func (x *CollectLeases) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[32]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3082,7 +3212,7 @@ func (x *CollectLeases) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CollectLeases.ProtoReflect.Descriptor instead.
 func (*CollectLeases) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{32}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *CollectLeases) GetSpares() bool {
@@ -3102,7 +3232,7 @@ type SetSecrets struct {
 
 func (x *SetSecrets) Reset() {
 	*x = SetSecrets{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[33]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3114,7 +3244,7 @@ func (x *SetSecrets) String() string {
 func (*SetSecrets) ProtoMessage() {}
 
 func (x *SetSecrets) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[33]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3127,7 +3257,7 @@ func (x *SetSecrets) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSecrets.ProtoReflect.Descriptor instead.
 func (*SetSecrets) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{33}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *SetSecrets) GetSecrets() *Secrets {
@@ -3148,7 +3278,7 @@ type RaiseRules struct {
 
 func (x *RaiseRules) Reset() {
 	*x = RaiseRules{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[34]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3160,7 +3290,7 @@ func (x *RaiseRules) String() string {
 func (*RaiseRules) ProtoMessage() {}
 
 func (x *RaiseRules) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[34]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3173,7 +3303,7 @@ func (x *RaiseRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseRules.ProtoReflect.Descriptor instead.
 func (*RaiseRules) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{34}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RaiseRules) GetVersion() uint32 {
@@ -3205,7 +3335,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[35]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3217,7 +3347,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[35]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3230,7 +3360,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{35}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Result) GetIndex() uint64 {
@@ -3287,7 +3417,7 @@ type Error struct {
 
 func (x *Error) Reset() {
 	*x = Error{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[36]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3299,7 +3429,7 @@ func (x *Error) String() string {
 func (*Error) ProtoMessage() {}
 
 func (x *Error) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[36]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3312,7 +3442,7 @@ func (x *Error) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Error.ProtoReflect.Descriptor instead.
 func (*Error) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{36}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Error) GetKind() Error_Kind {
@@ -3349,13 +3479,14 @@ type Delta struct {
 	Rules           uint32                 `protobuf:"varint,8,opt,name=rules,proto3" json:"rules,omitempty"` // the new cluster version
 	Policy          *Policy                `protobuf:"bytes,9,opt,name=policy,proto3" json:"policy,omitempty"`
 	RemovedPolicy   *Policy                `protobuf:"bytes,10,opt,name=removed_policy,json=removedPolicy,proto3" json:"removed_policy,omitempty"` // only network and name
+	Settings        *Settings              `protobuf:"bytes,11,opt,name=settings,proto3" json:"settings,omitempty"`                                // all of them
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Delta) Reset() {
 	*x = Delta{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[37]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3367,7 +3498,7 @@ func (x *Delta) String() string {
 func (*Delta) ProtoMessage() {}
 
 func (x *Delta) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[37]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3380,7 +3511,7 @@ func (x *Delta) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delta.ProtoReflect.Descriptor instead.
 func (*Delta) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{37}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Delta) GetIndex() uint64 {
@@ -3453,6 +3584,13 @@ func (x *Delta) GetRemovedPolicy() *Policy {
 	return nil
 }
 
+func (x *Delta) GetSettings() *Settings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
 // Batch holds the changes of one Raft entry. It advances a replica from previous to index.
 type Batch struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3466,7 +3604,7 @@ type Batch struct {
 
 func (x *Batch) Reset() {
 	*x = Batch{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[38]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3478,7 +3616,7 @@ func (x *Batch) String() string {
 func (*Batch) ProtoMessage() {}
 
 func (x *Batch) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[38]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3491,7 +3629,7 @@ func (x *Batch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Batch.ProtoReflect.Descriptor instead.
 func (*Batch) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{38}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Batch) GetClusterId() string {
@@ -3534,7 +3672,7 @@ type SignedBatch struct {
 
 func (x *SignedBatch) Reset() {
 	*x = SignedBatch{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[39]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3546,7 +3684,7 @@ func (x *SignedBatch) String() string {
 func (*SignedBatch) ProtoMessage() {}
 
 func (x *SignedBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[39]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3559,7 +3697,7 @@ func (x *SignedBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedBatch.ProtoReflect.Descriptor instead.
 func (*SignedBatch) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{39}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SignedBatch) GetBatch() []byte {
@@ -3606,7 +3744,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[40]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3618,7 +3756,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[40]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3631,7 +3769,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{40}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Snapshot) GetPart() isSnapshot_Part {
@@ -3801,13 +3939,14 @@ type SnapshotHeader struct {
 	ClusterId     string                 `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	Index         uint64                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`       // index of the last applied entry
 	Previous      uint64                 `protobuf:"varint,4,opt,name=previous,proto3" json:"previous,omitempty"` // index of the last entry that changed the public state; at most index
+	Settings      *Settings              `protobuf:"bytes,5,opt,name=settings,proto3" json:"settings,omitempty"`  // unset = the defaults
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SnapshotHeader) Reset() {
 	*x = SnapshotHeader{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[41]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3819,7 +3958,7 @@ func (x *SnapshotHeader) String() string {
 func (*SnapshotHeader) ProtoMessage() {}
 
 func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[41]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3832,7 +3971,7 @@ func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotHeader.ProtoReflect.Descriptor instead.
 func (*SnapshotHeader) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{41}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *SnapshotHeader) GetVersion() uint32 {
@@ -3863,6 +4002,13 @@ func (x *SnapshotHeader) GetPrevious() uint64 {
 	return 0
 }
 
+func (x *SnapshotHeader) GetSettings() *Settings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
 // Cursors holds the positions of the next VNI and subnet searches. Freed values are not reused immediately, because
 // some nodes may not have seen the release yet.
 type Cursors struct {
@@ -3875,7 +4021,7 @@ type Cursors struct {
 
 func (x *Cursors) Reset() {
 	*x = Cursors{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[42]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3887,7 +4033,7 @@ func (x *Cursors) String() string {
 func (*Cursors) ProtoMessage() {}
 
 func (x *Cursors) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[42]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3900,7 +4046,7 @@ func (x *Cursors) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cursors.ProtoReflect.Descriptor instead.
 func (*Cursors) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{42}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Cursors) GetNextVni() uint32 {
@@ -3928,7 +4074,7 @@ type Pool struct {
 
 func (x *Pool) Reset() {
 	*x = Pool{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[43]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3940,7 +4086,7 @@ func (x *Pool) String() string {
 func (*Pool) ProtoMessage() {}
 
 func (x *Pool) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[43]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3953,7 +4099,7 @@ func (x *Pool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pool.ProtoReflect.Descriptor instead.
 func (*Pool) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{43}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Pool) GetNetwork() string {
@@ -3980,7 +4126,7 @@ type SnapshotTrailer struct {
 
 func (x *SnapshotTrailer) Reset() {
 	*x = SnapshotTrailer{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[44]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3992,7 +4138,7 @@ func (x *SnapshotTrailer) String() string {
 func (*SnapshotTrailer) ProtoMessage() {}
 
 func (x *SnapshotTrailer) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[44]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4005,7 +4151,7 @@ func (x *SnapshotTrailer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotTrailer.ProtoReflect.Descriptor instead.
 func (*SnapshotTrailer) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{44}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *SnapshotTrailer) GetParts() uint64 {
@@ -4033,7 +4179,7 @@ type AppliedRequest struct {
 
 func (x *AppliedRequest) Reset() {
 	*x = AppliedRequest{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[45]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4045,7 +4191,7 @@ func (x *AppliedRequest) String() string {
 func (*AppliedRequest) ProtoMessage() {}
 
 func (x *AppliedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[45]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4058,7 +4204,7 @@ func (x *AppliedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedRequest.ProtoReflect.Descriptor instead.
 func (*AppliedRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{45}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *AppliedRequest) GetRequestId() string {
@@ -4123,7 +4269,7 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"\aoptions\x18\x05 \x03(\tR\aoptions\x12\x1a\n" +
 	"\bgateways\x18\x06 \x03(\tR\bgateways\x12%\n" +
 	"\vbridge_mode\x18\a \x01(\bB\x04\x88\xb5\x18\bR\n" +
-	"bridgeMode\"\xe1\x03\n" +
+	"bridgeMode\"\x82\x04\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12+\n" +
@@ -4142,7 +4288,10 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"\x06joined\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\x06joined\x12#\n" +
 	"\n" +
 	"behind_nat\x18\f \x01(\bB\x04\x88\xb5\x18\aR\tbehindNat\x124\n" +
-	"\x05relay\x18\r \x01(\x0e2\x18.overlayd.state.v1.RelayB\x04\x88\xb5\x18\aR\x05relay\"\xee\x04\n" +
+	"\x05relay\x18\r \x01(\x0e2\x18.overlayd.state.v1.RelayB\x04\x88\xb5\x18\aR\x05relay\x12\x1f\n" +
+	"\bdns_name\x18\x0e \x01(\tB\x04\x88\xb5\x18\bR\adnsName\"5\n" +
+	"\bSettings\x12)\n" +
+	"\x10encrypt_networks\x18\x01 \x01(\bR\x0fencryptNetworks\"\xee\x04\n" +
 	"\bEndpoint\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\x12\x12\n" +
@@ -4221,8 +4370,7 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"\x0eGossipRotation\x120\n" +
 	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\bR\x04next\x12\x18\n" +
-	"\aexposed\x18\x03 \x01(\bR\aexposed\"\xd8\n" +
-	"\n" +
+	"\aexposed\x18\x03 \x01(\bR\aexposed\"\xac\v\n" +
 	"\aCommand\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x12\n" +
@@ -4251,15 +4399,20 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"\x0eupdate_network\x18\x19 \x01(\v2 .overlayd.state.v1.UpdateNetworkB\x04\x88\xb5\x18\x02H\x00R\rupdateNetwork\x12F\n" +
 	"\vset_service\x18\x1a \x01(\v2\x1d.overlayd.state.v1.SetServiceB\x04\x88\xb5\x18\x04H\x00R\n" +
 	"setService\x12I\n" +
-	"\fset_policies\x18\x1b \x01(\v2\x1e.overlayd.state.v1.SetPoliciesB\x04\x88\xb5\x18\x05H\x00R\vsetPoliciesB\x06\n" +
-	"\x04kind\"\x8d\x01\n" +
+	"\fset_policies\x18\x1b \x01(\v2\x1e.overlayd.state.v1.SetPoliciesB\x04\x88\xb5\x18\x05H\x00R\vsetPolicies\x12R\n" +
+	"\x0fupdate_settings\x18\x1c \x01(\v2!.overlayd.state.v1.UpdateSettingsB\x04\x88\xb5\x18\bH\x00R\x0eupdateSettingsB\x06\n" +
+	"\x04kind\"\xcc\x01\n" +
 	"\tBootstrap\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12+\n" +
 	"\x04node\x18\x02 \x01(\v2\x17.overlayd.state.v1.NodeR\x04node\x124\n" +
-	"\asecrets\x18\x03 \x01(\v2\x1a.overlayd.state.v1.SecretsR\asecrets\"6\n" +
+	"\asecrets\x18\x03 \x01(\v2\x1a.overlayd.state.v1.SecretsR\asecrets\x12=\n" +
+	"\bsettings\x18\x04 \x01(\v2\x1b.overlayd.state.v1.SettingsB\x04\x88\xb5\x18\bR\bsettings\"U\n" +
+	"\x0eUpdateSettings\x12.\n" +
+	"\x10encrypt_networks\x18\x01 \x01(\bH\x00R\x0fencryptNetworks\x88\x01\x01B\x13\n" +
+	"\x11_encrypt_networks\"6\n" +
 	"\aAddNode\x12+\n" +
-	"\x04node\x18\x01 \x01(\v2\x17.overlayd.state.v1.NodeR\x04node\"\xe3\x02\n" +
+	"\x04node\x18\x01 \x01(\v2\x17.overlayd.state.v1.NodeR\x04node\"\x96\x03\n" +
 	"\n" +
 	"UpdateNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12+\n" +
@@ -4271,9 +4424,11 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"public_key\x18\x06 \x01(\fB\x04\x88\xb5\x18\x02R\tpublicKey\x12(\n" +
 	"\n" +
 	"behind_nat\x18\a \x01(\bB\x04\x88\xb5\x18\aH\x00R\tbehindNat\x88\x01\x01\x129\n" +
-	"\x05relay\x18\b \x01(\x0e2\x18.overlayd.state.v1.RelayB\x04\x88\xb5\x18\aH\x01R\x05relay\x88\x01\x01B\r\n" +
+	"\x05relay\x18\b \x01(\x0e2\x18.overlayd.state.v1.RelayB\x04\x88\xb5\x18\aH\x01R\x05relay\x88\x01\x01\x12$\n" +
+	"\bdns_name\x18\t \x01(\tB\x04\x88\xb5\x18\bH\x02R\adnsName\x88\x01\x01B\r\n" +
 	"\v_behind_natB\b\n" +
-	"\x06_relay\"2\n" +
+	"\x06_relayB\v\n" +
+	"\t_dns_name\"2\n" +
 	"\n" +
 	"RemoveNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
@@ -4388,7 +4543,7 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"\rKIND_CONFLICT\x10\x04\x12\x12\n" +
 	"\x0eKIND_EXHAUSTED\x10\x05\x12\x0f\n" +
 	"\vKIND_IN_USE\x10\x06\x12\x10\n" +
-	"\fKIND_REFUSED\x10\a\"\xcd\x03\n" +
+	"\fKIND_REFUSED\x10\a\"\x8c\x04\n" +
 	"\x05Delta\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x124\n" +
 	"\anetwork\x18\x02 \x01(\v2\x1a.overlayd.state.v1.NetworkR\anetwork\x12+\n" +
@@ -4400,7 +4555,8 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"\x05rules\x18\b \x01(\rB\x04\x88\xb5\x18\x02R\x05rules\x127\n" +
 	"\x06policy\x18\t \x01(\v2\x19.overlayd.state.v1.PolicyB\x04\x88\xb5\x18\x05R\x06policy\x12F\n" +
 	"\x0eremoved_policy\x18\n" +
-	" \x01(\v2\x19.overlayd.state.v1.PolicyB\x04\x88\xb5\x18\x05R\rremovedPolicy\"\x8a\x01\n" +
+	" \x01(\v2\x19.overlayd.state.v1.PolicyB\x04\x88\xb5\x18\x05R\rremovedPolicy\x12=\n" +
+	"\bsettings\x18\v \x01(\v2\x1b.overlayd.state.v1.SettingsB\x04\x88\xb5\x18\bR\bsettings\"\x8a\x01\n" +
 	"\x05Batch\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1a\n" +
@@ -4423,13 +4579,14 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"\x04pool\x18\t \x01(\v2\x17.overlayd.state.v1.PoolH\x00R\x04pool\x129\n" +
 	"\x06policy\x18\n" +
 	" \x01(\v2\x19.overlayd.state.v1.PolicyB\x04\x88\xb5\x18\x05H\x00R\x06policyB\x06\n" +
-	"\x04part\"{\n" +
+	"\x04part\"\xba\x01\n" +
 	"\x0eSnapshotHeader\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x02 \x01(\tR\tclusterId\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12\x1a\n" +
-	"\bprevious\x18\x04 \x01(\x04R\bprevious\"E\n" +
+	"\bprevious\x18\x04 \x01(\x04R\bprevious\x12=\n" +
+	"\bsettings\x18\x05 \x01(\v2\x1b.overlayd.state.v1.SettingsB\x04\x88\xb5\x18\bR\bsettings\"E\n" +
 	"\aCursors\x12\x19\n" +
 	"\bnext_vni\x18\x01 \x01(\rR\anextVni\x12\x1f\n" +
 	"\vnext_subnet\x18\x02 \x01(\rR\n" +
@@ -4471,7 +4628,7 @@ func file_overlayd_state_v1_state_proto_rawDescGZIP() []byte {
 }
 
 var file_overlayd_state_v1_state_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_overlayd_state_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 46)
+var file_overlayd_state_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
 var file_overlayd_state_v1_state_proto_goTypes = []any{
 	(Role)(0),                         // 0: overlayd.state.v1.Role
 	(Availability)(0),                 // 1: overlayd.state.v1.Availability
@@ -4480,132 +4637,138 @@ var file_overlayd_state_v1_state_proto_goTypes = []any{
 	(*Network)(nil),                   // 4: overlayd.state.v1.Network
 	(*DockerNetwork)(nil),             // 5: overlayd.state.v1.DockerNetwork
 	(*Node)(nil),                      // 6: overlayd.state.v1.Node
-	(*Endpoint)(nil),                  // 7: overlayd.state.v1.Endpoint
-	(*Traits)(nil),                    // 8: overlayd.state.v1.Traits
-	(*Policy)(nil),                    // 9: overlayd.state.v1.Policy
-	(*Container)(nil),                 // 10: overlayd.state.v1.Container
-	(*Service)(nil),                   // 11: overlayd.state.v1.Service
-	(*Listen)(nil),                    // 12: overlayd.state.v1.Listen
-	(*ServicePort)(nil),               // 13: overlayd.state.v1.ServicePort
-	(*Secrets)(nil),                   // 14: overlayd.state.v1.Secrets
-	(*Succession)(nil),                // 15: overlayd.state.v1.Succession
-	(*GossipRotation)(nil),            // 16: overlayd.state.v1.GossipRotation
-	(*Command)(nil),                   // 17: overlayd.state.v1.Command
-	(*Bootstrap)(nil),                 // 18: overlayd.state.v1.Bootstrap
-	(*AddNode)(nil),                   // 19: overlayd.state.v1.AddNode
-	(*UpdateNode)(nil),                // 20: overlayd.state.v1.UpdateNode
-	(*RemoveNode)(nil),                // 21: overlayd.state.v1.RemoveNode
-	(*CreateNetwork)(nil),             // 22: overlayd.state.v1.CreateNetwork
-	(*UpdateNetwork)(nil),             // 23: overlayd.state.v1.UpdateNetwork
-	(*RemoveNetwork)(nil),             // 24: overlayd.state.v1.RemoveNetwork
-	(*AddEndpoint)(nil),               // 25: overlayd.state.v1.AddEndpoint
-	(*UpdateEndpoint)(nil),            // 26: overlayd.state.v1.UpdateEndpoint
-	(*SetPolicies)(nil),               // 27: overlayd.state.v1.SetPolicies
-	(*SetService)(nil),                // 28: overlayd.state.v1.SetService
-	(*MACs)(nil),                      // 29: overlayd.state.v1.MACs
-	(*Addresses)(nil),                 // 30: overlayd.state.v1.Addresses
-	(*Taken)(nil),                     // 31: overlayd.state.v1.Taken
-	(*Aliases)(nil),                   // 32: overlayd.state.v1.Aliases
-	(*ConfirmEndpoint)(nil),           // 33: overlayd.state.v1.ConfirmEndpoint
-	(*MoveEndpoint)(nil),              // 34: overlayd.state.v1.MoveEndpoint
-	(*RemoveEndpoint)(nil),            // 35: overlayd.state.v1.RemoveEndpoint
-	(*CollectLeases)(nil),             // 36: overlayd.state.v1.CollectLeases
-	(*SetSecrets)(nil),                // 37: overlayd.state.v1.SetSecrets
-	(*RaiseRules)(nil),                // 38: overlayd.state.v1.RaiseRules
-	(*Result)(nil),                    // 39: overlayd.state.v1.Result
-	(*Error)(nil),                     // 40: overlayd.state.v1.Error
-	(*Delta)(nil),                     // 41: overlayd.state.v1.Delta
-	(*Batch)(nil),                     // 42: overlayd.state.v1.Batch
-	(*SignedBatch)(nil),               // 43: overlayd.state.v1.SignedBatch
-	(*Snapshot)(nil),                  // 44: overlayd.state.v1.Snapshot
-	(*SnapshotHeader)(nil),            // 45: overlayd.state.v1.SnapshotHeader
-	(*Cursors)(nil),                   // 46: overlayd.state.v1.Cursors
-	(*Pool)(nil),                      // 47: overlayd.state.v1.Pool
-	(*SnapshotTrailer)(nil),           // 48: overlayd.state.v1.SnapshotTrailer
-	(*AppliedRequest)(nil),            // 49: overlayd.state.v1.AppliedRequest
-	(*timestamppb.Timestamp)(nil),     // 50: google.protobuf.Timestamp
-	(*descriptorpb.FieldOptions)(nil), // 51: google.protobuf.FieldOptions
+	(*Settings)(nil),                  // 7: overlayd.state.v1.Settings
+	(*Endpoint)(nil),                  // 8: overlayd.state.v1.Endpoint
+	(*Traits)(nil),                    // 9: overlayd.state.v1.Traits
+	(*Policy)(nil),                    // 10: overlayd.state.v1.Policy
+	(*Container)(nil),                 // 11: overlayd.state.v1.Container
+	(*Service)(nil),                   // 12: overlayd.state.v1.Service
+	(*Listen)(nil),                    // 13: overlayd.state.v1.Listen
+	(*ServicePort)(nil),               // 14: overlayd.state.v1.ServicePort
+	(*Secrets)(nil),                   // 15: overlayd.state.v1.Secrets
+	(*Succession)(nil),                // 16: overlayd.state.v1.Succession
+	(*GossipRotation)(nil),            // 17: overlayd.state.v1.GossipRotation
+	(*Command)(nil),                   // 18: overlayd.state.v1.Command
+	(*Bootstrap)(nil),                 // 19: overlayd.state.v1.Bootstrap
+	(*UpdateSettings)(nil),            // 20: overlayd.state.v1.UpdateSettings
+	(*AddNode)(nil),                   // 21: overlayd.state.v1.AddNode
+	(*UpdateNode)(nil),                // 22: overlayd.state.v1.UpdateNode
+	(*RemoveNode)(nil),                // 23: overlayd.state.v1.RemoveNode
+	(*CreateNetwork)(nil),             // 24: overlayd.state.v1.CreateNetwork
+	(*UpdateNetwork)(nil),             // 25: overlayd.state.v1.UpdateNetwork
+	(*RemoveNetwork)(nil),             // 26: overlayd.state.v1.RemoveNetwork
+	(*AddEndpoint)(nil),               // 27: overlayd.state.v1.AddEndpoint
+	(*UpdateEndpoint)(nil),            // 28: overlayd.state.v1.UpdateEndpoint
+	(*SetPolicies)(nil),               // 29: overlayd.state.v1.SetPolicies
+	(*SetService)(nil),                // 30: overlayd.state.v1.SetService
+	(*MACs)(nil),                      // 31: overlayd.state.v1.MACs
+	(*Addresses)(nil),                 // 32: overlayd.state.v1.Addresses
+	(*Taken)(nil),                     // 33: overlayd.state.v1.Taken
+	(*Aliases)(nil),                   // 34: overlayd.state.v1.Aliases
+	(*ConfirmEndpoint)(nil),           // 35: overlayd.state.v1.ConfirmEndpoint
+	(*MoveEndpoint)(nil),              // 36: overlayd.state.v1.MoveEndpoint
+	(*RemoveEndpoint)(nil),            // 37: overlayd.state.v1.RemoveEndpoint
+	(*CollectLeases)(nil),             // 38: overlayd.state.v1.CollectLeases
+	(*SetSecrets)(nil),                // 39: overlayd.state.v1.SetSecrets
+	(*RaiseRules)(nil),                // 40: overlayd.state.v1.RaiseRules
+	(*Result)(nil),                    // 41: overlayd.state.v1.Result
+	(*Error)(nil),                     // 42: overlayd.state.v1.Error
+	(*Delta)(nil),                     // 43: overlayd.state.v1.Delta
+	(*Batch)(nil),                     // 44: overlayd.state.v1.Batch
+	(*SignedBatch)(nil),               // 45: overlayd.state.v1.SignedBatch
+	(*Snapshot)(nil),                  // 46: overlayd.state.v1.Snapshot
+	(*SnapshotHeader)(nil),            // 47: overlayd.state.v1.SnapshotHeader
+	(*Cursors)(nil),                   // 48: overlayd.state.v1.Cursors
+	(*Pool)(nil),                      // 49: overlayd.state.v1.Pool
+	(*SnapshotTrailer)(nil),           // 50: overlayd.state.v1.SnapshotTrailer
+	(*AppliedRequest)(nil),            // 51: overlayd.state.v1.AppliedRequest
+	(*timestamppb.Timestamp)(nil),     // 52: google.protobuf.Timestamp
+	(*descriptorpb.FieldOptions)(nil), // 53: google.protobuf.FieldOptions
 }
 var file_overlayd_state_v1_state_proto_depIdxs = []int32{
-	50, // 0: overlayd.state.v1.Network.created:type_name -> google.protobuf.Timestamp
+	52, // 0: overlayd.state.v1.Network.created:type_name -> google.protobuf.Timestamp
 	5,  // 1: overlayd.state.v1.Network.docker:type_name -> overlayd.state.v1.DockerNetwork
 	0,  // 2: overlayd.state.v1.Node.role:type_name -> overlayd.state.v1.Role
 	1,  // 3: overlayd.state.v1.Node.availability:type_name -> overlayd.state.v1.Availability
-	50, // 4: overlayd.state.v1.Node.joined:type_name -> google.protobuf.Timestamp
+	52, // 4: overlayd.state.v1.Node.joined:type_name -> google.protobuf.Timestamp
 	2,  // 5: overlayd.state.v1.Node.relay:type_name -> overlayd.state.v1.Relay
-	50, // 6: overlayd.state.v1.Endpoint.lease_end:type_name -> google.protobuf.Timestamp
-	10, // 7: overlayd.state.v1.Endpoint.container:type_name -> overlayd.state.v1.Container
-	11, // 8: overlayd.state.v1.Endpoint.service:type_name -> overlayd.state.v1.Service
-	8,  // 9: overlayd.state.v1.Endpoint.traits:type_name -> overlayd.state.v1.Traits
-	13, // 10: overlayd.state.v1.Service.ports:type_name -> overlayd.state.v1.ServicePort
-	12, // 11: overlayd.state.v1.Service.listen:type_name -> overlayd.state.v1.Listen
-	15, // 12: overlayd.state.v1.Secrets.succession:type_name -> overlayd.state.v1.Succession
-	16, // 13: overlayd.state.v1.Secrets.gossip_rotation:type_name -> overlayd.state.v1.GossipRotation
-	50, // 14: overlayd.state.v1.GossipRotation.since:type_name -> google.protobuf.Timestamp
-	50, // 15: overlayd.state.v1.Command.time:type_name -> google.protobuf.Timestamp
-	18, // 16: overlayd.state.v1.Command.bootstrap:type_name -> overlayd.state.v1.Bootstrap
-	19, // 17: overlayd.state.v1.Command.add_node:type_name -> overlayd.state.v1.AddNode
-	20, // 18: overlayd.state.v1.Command.update_node:type_name -> overlayd.state.v1.UpdateNode
-	21, // 19: overlayd.state.v1.Command.remove_node:type_name -> overlayd.state.v1.RemoveNode
-	22, // 20: overlayd.state.v1.Command.create_network:type_name -> overlayd.state.v1.CreateNetwork
-	24, // 21: overlayd.state.v1.Command.remove_network:type_name -> overlayd.state.v1.RemoveNetwork
-	25, // 22: overlayd.state.v1.Command.add_endpoint:type_name -> overlayd.state.v1.AddEndpoint
-	33, // 23: overlayd.state.v1.Command.confirm_endpoint:type_name -> overlayd.state.v1.ConfirmEndpoint
-	34, // 24: overlayd.state.v1.Command.move_endpoint:type_name -> overlayd.state.v1.MoveEndpoint
-	35, // 25: overlayd.state.v1.Command.remove_endpoint:type_name -> overlayd.state.v1.RemoveEndpoint
-	36, // 26: overlayd.state.v1.Command.collect_leases:type_name -> overlayd.state.v1.CollectLeases
-	37, // 27: overlayd.state.v1.Command.set_secrets:type_name -> overlayd.state.v1.SetSecrets
-	38, // 28: overlayd.state.v1.Command.raise_rules:type_name -> overlayd.state.v1.RaiseRules
-	26, // 29: overlayd.state.v1.Command.update_endpoint:type_name -> overlayd.state.v1.UpdateEndpoint
-	23, // 30: overlayd.state.v1.Command.update_network:type_name -> overlayd.state.v1.UpdateNetwork
-	28, // 31: overlayd.state.v1.Command.set_service:type_name -> overlayd.state.v1.SetService
-	27, // 32: overlayd.state.v1.Command.set_policies:type_name -> overlayd.state.v1.SetPolicies
-	6,  // 33: overlayd.state.v1.Bootstrap.node:type_name -> overlayd.state.v1.Node
-	14, // 34: overlayd.state.v1.Bootstrap.secrets:type_name -> overlayd.state.v1.Secrets
-	6,  // 35: overlayd.state.v1.AddNode.node:type_name -> overlayd.state.v1.Node
-	0,  // 36: overlayd.state.v1.UpdateNode.role:type_name -> overlayd.state.v1.Role
-	1,  // 37: overlayd.state.v1.UpdateNode.availability:type_name -> overlayd.state.v1.Availability
-	2,  // 38: overlayd.state.v1.UpdateNode.relay:type_name -> overlayd.state.v1.Relay
-	5,  // 39: overlayd.state.v1.CreateNetwork.docker:type_name -> overlayd.state.v1.DockerNetwork
-	50, // 40: overlayd.state.v1.AddEndpoint.lease_end:type_name -> google.protobuf.Timestamp
-	32, // 41: overlayd.state.v1.UpdateEndpoint.aliases:type_name -> overlayd.state.v1.Aliases
-	30, // 42: overlayd.state.v1.UpdateEndpoint.allow_addresses:type_name -> overlayd.state.v1.Addresses
-	29, // 43: overlayd.state.v1.UpdateEndpoint.allow_macs:type_name -> overlayd.state.v1.MACs
-	31, // 44: overlayd.state.v1.UpdateEndpoint.taken:type_name -> overlayd.state.v1.Taken
-	10, // 45: overlayd.state.v1.UpdateEndpoint.container:type_name -> overlayd.state.v1.Container
-	8,  // 46: overlayd.state.v1.UpdateEndpoint.traits:type_name -> overlayd.state.v1.Traits
-	9,  // 47: overlayd.state.v1.SetPolicies.put:type_name -> overlayd.state.v1.Policy
-	9,  // 48: overlayd.state.v1.SetPolicies.remove:type_name -> overlayd.state.v1.Policy
-	11, // 49: overlayd.state.v1.SetService.service:type_name -> overlayd.state.v1.Service
-	14, // 50: overlayd.state.v1.SetSecrets.secrets:type_name -> overlayd.state.v1.Secrets
-	40, // 51: overlayd.state.v1.Result.error:type_name -> overlayd.state.v1.Error
-	6,  // 52: overlayd.state.v1.Result.node:type_name -> overlayd.state.v1.Node
-	4,  // 53: overlayd.state.v1.Result.network:type_name -> overlayd.state.v1.Network
-	7,  // 54: overlayd.state.v1.Result.endpoint:type_name -> overlayd.state.v1.Endpoint
-	3,  // 55: overlayd.state.v1.Error.kind:type_name -> overlayd.state.v1.Error.Kind
-	4,  // 56: overlayd.state.v1.Delta.network:type_name -> overlayd.state.v1.Network
-	6,  // 57: overlayd.state.v1.Delta.node:type_name -> overlayd.state.v1.Node
-	7,  // 58: overlayd.state.v1.Delta.endpoint:type_name -> overlayd.state.v1.Endpoint
-	9,  // 59: overlayd.state.v1.Delta.policy:type_name -> overlayd.state.v1.Policy
-	9,  // 60: overlayd.state.v1.Delta.removed_policy:type_name -> overlayd.state.v1.Policy
-	41, // 61: overlayd.state.v1.Batch.deltas:type_name -> overlayd.state.v1.Delta
-	45, // 62: overlayd.state.v1.Snapshot.header:type_name -> overlayd.state.v1.SnapshotHeader
-	4,  // 63: overlayd.state.v1.Snapshot.network:type_name -> overlayd.state.v1.Network
-	6,  // 64: overlayd.state.v1.Snapshot.node:type_name -> overlayd.state.v1.Node
-	7,  // 65: overlayd.state.v1.Snapshot.endpoint:type_name -> overlayd.state.v1.Endpoint
-	14, // 66: overlayd.state.v1.Snapshot.secrets:type_name -> overlayd.state.v1.Secrets
-	49, // 67: overlayd.state.v1.Snapshot.request:type_name -> overlayd.state.v1.AppliedRequest
-	48, // 68: overlayd.state.v1.Snapshot.trailer:type_name -> overlayd.state.v1.SnapshotTrailer
-	46, // 69: overlayd.state.v1.Snapshot.cursors:type_name -> overlayd.state.v1.Cursors
-	47, // 70: overlayd.state.v1.Snapshot.pool:type_name -> overlayd.state.v1.Pool
-	9,  // 71: overlayd.state.v1.Snapshot.policy:type_name -> overlayd.state.v1.Policy
-	39, // 72: overlayd.state.v1.AppliedRequest.result:type_name -> overlayd.state.v1.Result
-	51, // 73: overlayd.state.v1.since:extendee -> google.protobuf.FieldOptions
-	74, // [74:74] is the sub-list for method output_type
-	74, // [74:74] is the sub-list for method input_type
-	74, // [74:74] is the sub-list for extension type_name
-	73, // [73:74] is the sub-list for extension extendee
-	0,  // [0:73] is the sub-list for field type_name
+	52, // 6: overlayd.state.v1.Endpoint.lease_end:type_name -> google.protobuf.Timestamp
+	11, // 7: overlayd.state.v1.Endpoint.container:type_name -> overlayd.state.v1.Container
+	12, // 8: overlayd.state.v1.Endpoint.service:type_name -> overlayd.state.v1.Service
+	9,  // 9: overlayd.state.v1.Endpoint.traits:type_name -> overlayd.state.v1.Traits
+	14, // 10: overlayd.state.v1.Service.ports:type_name -> overlayd.state.v1.ServicePort
+	13, // 11: overlayd.state.v1.Service.listen:type_name -> overlayd.state.v1.Listen
+	16, // 12: overlayd.state.v1.Secrets.succession:type_name -> overlayd.state.v1.Succession
+	17, // 13: overlayd.state.v1.Secrets.gossip_rotation:type_name -> overlayd.state.v1.GossipRotation
+	52, // 14: overlayd.state.v1.GossipRotation.since:type_name -> google.protobuf.Timestamp
+	52, // 15: overlayd.state.v1.Command.time:type_name -> google.protobuf.Timestamp
+	19, // 16: overlayd.state.v1.Command.bootstrap:type_name -> overlayd.state.v1.Bootstrap
+	21, // 17: overlayd.state.v1.Command.add_node:type_name -> overlayd.state.v1.AddNode
+	22, // 18: overlayd.state.v1.Command.update_node:type_name -> overlayd.state.v1.UpdateNode
+	23, // 19: overlayd.state.v1.Command.remove_node:type_name -> overlayd.state.v1.RemoveNode
+	24, // 20: overlayd.state.v1.Command.create_network:type_name -> overlayd.state.v1.CreateNetwork
+	26, // 21: overlayd.state.v1.Command.remove_network:type_name -> overlayd.state.v1.RemoveNetwork
+	27, // 22: overlayd.state.v1.Command.add_endpoint:type_name -> overlayd.state.v1.AddEndpoint
+	35, // 23: overlayd.state.v1.Command.confirm_endpoint:type_name -> overlayd.state.v1.ConfirmEndpoint
+	36, // 24: overlayd.state.v1.Command.move_endpoint:type_name -> overlayd.state.v1.MoveEndpoint
+	37, // 25: overlayd.state.v1.Command.remove_endpoint:type_name -> overlayd.state.v1.RemoveEndpoint
+	38, // 26: overlayd.state.v1.Command.collect_leases:type_name -> overlayd.state.v1.CollectLeases
+	39, // 27: overlayd.state.v1.Command.set_secrets:type_name -> overlayd.state.v1.SetSecrets
+	40, // 28: overlayd.state.v1.Command.raise_rules:type_name -> overlayd.state.v1.RaiseRules
+	28, // 29: overlayd.state.v1.Command.update_endpoint:type_name -> overlayd.state.v1.UpdateEndpoint
+	25, // 30: overlayd.state.v1.Command.update_network:type_name -> overlayd.state.v1.UpdateNetwork
+	30, // 31: overlayd.state.v1.Command.set_service:type_name -> overlayd.state.v1.SetService
+	29, // 32: overlayd.state.v1.Command.set_policies:type_name -> overlayd.state.v1.SetPolicies
+	20, // 33: overlayd.state.v1.Command.update_settings:type_name -> overlayd.state.v1.UpdateSettings
+	6,  // 34: overlayd.state.v1.Bootstrap.node:type_name -> overlayd.state.v1.Node
+	15, // 35: overlayd.state.v1.Bootstrap.secrets:type_name -> overlayd.state.v1.Secrets
+	7,  // 36: overlayd.state.v1.Bootstrap.settings:type_name -> overlayd.state.v1.Settings
+	6,  // 37: overlayd.state.v1.AddNode.node:type_name -> overlayd.state.v1.Node
+	0,  // 38: overlayd.state.v1.UpdateNode.role:type_name -> overlayd.state.v1.Role
+	1,  // 39: overlayd.state.v1.UpdateNode.availability:type_name -> overlayd.state.v1.Availability
+	2,  // 40: overlayd.state.v1.UpdateNode.relay:type_name -> overlayd.state.v1.Relay
+	5,  // 41: overlayd.state.v1.CreateNetwork.docker:type_name -> overlayd.state.v1.DockerNetwork
+	52, // 42: overlayd.state.v1.AddEndpoint.lease_end:type_name -> google.protobuf.Timestamp
+	34, // 43: overlayd.state.v1.UpdateEndpoint.aliases:type_name -> overlayd.state.v1.Aliases
+	32, // 44: overlayd.state.v1.UpdateEndpoint.allow_addresses:type_name -> overlayd.state.v1.Addresses
+	31, // 45: overlayd.state.v1.UpdateEndpoint.allow_macs:type_name -> overlayd.state.v1.MACs
+	33, // 46: overlayd.state.v1.UpdateEndpoint.taken:type_name -> overlayd.state.v1.Taken
+	11, // 47: overlayd.state.v1.UpdateEndpoint.container:type_name -> overlayd.state.v1.Container
+	9,  // 48: overlayd.state.v1.UpdateEndpoint.traits:type_name -> overlayd.state.v1.Traits
+	10, // 49: overlayd.state.v1.SetPolicies.put:type_name -> overlayd.state.v1.Policy
+	10, // 50: overlayd.state.v1.SetPolicies.remove:type_name -> overlayd.state.v1.Policy
+	12, // 51: overlayd.state.v1.SetService.service:type_name -> overlayd.state.v1.Service
+	15, // 52: overlayd.state.v1.SetSecrets.secrets:type_name -> overlayd.state.v1.Secrets
+	42, // 53: overlayd.state.v1.Result.error:type_name -> overlayd.state.v1.Error
+	6,  // 54: overlayd.state.v1.Result.node:type_name -> overlayd.state.v1.Node
+	4,  // 55: overlayd.state.v1.Result.network:type_name -> overlayd.state.v1.Network
+	8,  // 56: overlayd.state.v1.Result.endpoint:type_name -> overlayd.state.v1.Endpoint
+	3,  // 57: overlayd.state.v1.Error.kind:type_name -> overlayd.state.v1.Error.Kind
+	4,  // 58: overlayd.state.v1.Delta.network:type_name -> overlayd.state.v1.Network
+	6,  // 59: overlayd.state.v1.Delta.node:type_name -> overlayd.state.v1.Node
+	8,  // 60: overlayd.state.v1.Delta.endpoint:type_name -> overlayd.state.v1.Endpoint
+	10, // 61: overlayd.state.v1.Delta.policy:type_name -> overlayd.state.v1.Policy
+	10, // 62: overlayd.state.v1.Delta.removed_policy:type_name -> overlayd.state.v1.Policy
+	7,  // 63: overlayd.state.v1.Delta.settings:type_name -> overlayd.state.v1.Settings
+	43, // 64: overlayd.state.v1.Batch.deltas:type_name -> overlayd.state.v1.Delta
+	47, // 65: overlayd.state.v1.Snapshot.header:type_name -> overlayd.state.v1.SnapshotHeader
+	4,  // 66: overlayd.state.v1.Snapshot.network:type_name -> overlayd.state.v1.Network
+	6,  // 67: overlayd.state.v1.Snapshot.node:type_name -> overlayd.state.v1.Node
+	8,  // 68: overlayd.state.v1.Snapshot.endpoint:type_name -> overlayd.state.v1.Endpoint
+	15, // 69: overlayd.state.v1.Snapshot.secrets:type_name -> overlayd.state.v1.Secrets
+	51, // 70: overlayd.state.v1.Snapshot.request:type_name -> overlayd.state.v1.AppliedRequest
+	50, // 71: overlayd.state.v1.Snapshot.trailer:type_name -> overlayd.state.v1.SnapshotTrailer
+	48, // 72: overlayd.state.v1.Snapshot.cursors:type_name -> overlayd.state.v1.Cursors
+	49, // 73: overlayd.state.v1.Snapshot.pool:type_name -> overlayd.state.v1.Pool
+	10, // 74: overlayd.state.v1.Snapshot.policy:type_name -> overlayd.state.v1.Policy
+	7,  // 75: overlayd.state.v1.SnapshotHeader.settings:type_name -> overlayd.state.v1.Settings
+	41, // 76: overlayd.state.v1.AppliedRequest.result:type_name -> overlayd.state.v1.Result
+	53, // 77: overlayd.state.v1.since:extendee -> google.protobuf.FieldOptions
+	78, // [78:78] is the sub-list for method output_type
+	78, // [78:78] is the sub-list for method input_type
+	78, // [78:78] is the sub-list for extension type_name
+	77, // [77:78] is the sub-list for extension extendee
+	0,  // [0:77] is the sub-list for field type_name
 }
 
 func init() { file_overlayd_state_v1_state_proto_init() }
@@ -4613,7 +4776,7 @@ func file_overlayd_state_v1_state_proto_init() {
 	if File_overlayd_state_v1_state_proto != nil {
 		return
 	}
-	file_overlayd_state_v1_state_proto_msgTypes[13].OneofWrappers = []any{
+	file_overlayd_state_v1_state_proto_msgTypes[14].OneofWrappers = []any{
 		(*Command_Bootstrap)(nil),
 		(*Command_AddNode)(nil),
 		(*Command_UpdateNode)(nil),
@@ -4631,11 +4794,13 @@ func file_overlayd_state_v1_state_proto_init() {
 		(*Command_UpdateNetwork)(nil),
 		(*Command_SetService)(nil),
 		(*Command_SetPolicies)(nil),
+		(*Command_UpdateSettings)(nil),
 	}
 	file_overlayd_state_v1_state_proto_msgTypes[16].OneofWrappers = []any{}
-	file_overlayd_state_v1_state_proto_msgTypes[19].OneofWrappers = []any{}
-	file_overlayd_state_v1_state_proto_msgTypes[22].OneofWrappers = []any{}
-	file_overlayd_state_v1_state_proto_msgTypes[40].OneofWrappers = []any{
+	file_overlayd_state_v1_state_proto_msgTypes[18].OneofWrappers = []any{}
+	file_overlayd_state_v1_state_proto_msgTypes[21].OneofWrappers = []any{}
+	file_overlayd_state_v1_state_proto_msgTypes[24].OneofWrappers = []any{}
+	file_overlayd_state_v1_state_proto_msgTypes[42].OneofWrappers = []any{
 		(*Snapshot_Header)(nil),
 		(*Snapshot_Network)(nil),
 		(*Snapshot_Node)(nil),
@@ -4653,7 +4818,7 @@ func file_overlayd_state_v1_state_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_overlayd_state_v1_state_proto_rawDesc), len(file_overlayd_state_v1_state_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   46,
+			NumMessages:   48,
 			NumExtensions: 1,
 			NumServices:   0,
 		},
