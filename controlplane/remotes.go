@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
@@ -12,7 +13,8 @@ import (
 )
 
 // The state has only addresses that a manager had when this node last heard from it. A node that has lost its managers therefore calls
-// the remotes that its operator gave, and resolves their names each time. Whoever answers has to prove its identity.
+// the remotes that its operator gave, and the names that the managers advertise. It resolves the names each time. Whoever answers has to
+// prove its identity.
 
 const (
 	// maxRemotes limits the remotes that a node keeps.
@@ -73,6 +75,12 @@ func (m *member) searchManagers(ctx context.Context) {
 // remotes returns the places, as host:port, at which this node looks for lost managers. It leaves out the addresses that all calls to
 // the managers try anyway.
 func (m *member) remotes() []string {
+	all := slices.Clone(m.file.get().Remotes)
+	for _, n := range m.peers.Others(m.peers.Newest().Managers()) {
+		if remote := net.JoinHostPort(n.DnsName, strconv.Itoa(int(n.ControlPort))); n.DnsName != "" && !slices.Contains(all, remote) {
+			all = append(all, remote)
+		}
+	}
 	tried := m.peers.ManagerAddresses()
-	return slices.DeleteFunc(slices.Clone(m.file.get().Remotes), func(remote string) bool { return slices.Contains(tried, remote) })
+	return slices.DeleteFunc(all, func(remote string) bool { return slices.Contains(tried, remote) })
 }

@@ -118,9 +118,10 @@ type Directory struct {
 	gossipSince atomic.Pointer[time.Time]
 
 	mu     sync.Mutex
-	seen   map[string]netip.Addr // addresses that the state does not have, by node ID
-	hints  map[string]Hint       // replaced, never changed
-	silent map[string]time.Time  // when a manager last failed to answer, by node ID
+	found  map[string]netip.AddrPort // where a node has last answered Greet, by ID; a router may change the port
+	seen   map[string]netip.Addr     // addresses that the state does not have, by node ID
+	hints  map[string]Hint           // replaced, never changed
+	silent map[string]time.Time      // when a manager last failed to answer, by node ID
 }
 
 // Newest returns the newest state on this host. Even on a manager that may be the replica: after downtime it must sync
@@ -212,6 +213,20 @@ func (d *Directory) Seen(id string, a netip.Addr) {
 	}
 }
 
+// answeredAt records the address and the port at which a node has answered a call.
+func (d *Directory) answeredAt(id string, at netip.AddrPort) {
+	d.Seen(id, at.Addr())
+	if behindNAT, _ := d.Replica.BehindNAT(id); behindNAT || at.Addr().Zone() != "" {
+		return
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.found == nil {
+		d.found = map[string]netip.AddrPort{}
+	}
+	d.found[id] = netip.AddrPortFrom(at.Addr().Unmap(), at.Port())
+}
+
 // Ports is HostPorts, followed by the address at which the node was seen last, and by its hint.
 func (d *Directory) Ports(n *statev1.Node, port uint32) []string {
 	out := HostPorts(n, port)
@@ -229,7 +244,33 @@ func (d *Directory) Ports(n *statev1.Node, port uint32) []string {
 }
 
 // Controls returns the addresses of a node's control port.
-func (d *Directory) Controls(n *statev1.Node) []string { return d.Ports(n, n.GetControlPort()) }
+func (d *Directory) Controls(n *statev1.Node) []string {
+	return d.ownLast(d.withFound(n.GetId(), d.Ports(n, n.GetControlPort())))
+}
+
+// withFound appends the place at which a node has last answered Greet.
+func (d *Directory) withFound(id string, addresses []string) []string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if at, has := d.found[id]; has && !slices.Contains(addresses, at.String()) {
+		return append(addresses, at.String())
+	}
+	return addresses
+}
+
+// ownLast moves this node's own control port to the end. A node at another site may have the private address of one behind NAT.
+func (d *Directory) ownLast(addresses []string) []string {
+	if !d.BehindNAT() {
+		return addresses
+	}
+	for _, a := range d.Addresses() {
+		own := netip.AddrPortFrom(a, d.Self.ControlPort).String()
+		if i := slices.Index(addresses, own); i >= 0 {
+			addresses = append(slices.Delete(addresses, i, i+1), own)
+		}
+	}
+	return addresses
+}
 
 // Managers returns the other managers in random order, the silent and the dead ones last. Before there is a replica, it returns the
 // saved ones. While none is known to be alive, it adds those of the hints.
@@ -307,5 +348,5 @@ func (d *Directory) AddressesOf(m Manager) []string {
 			out = append(out, s.Address)
 		}
 	}
-	return out
+	return d.ownLast(d.withFound(id, out))
 }

@@ -28,7 +28,7 @@ func (c *Client) Greet(ctx context.Context, id, address string) (identity.Identi
 		return other, nil, err
 	}
 	// Record it even if the request fails. A node that was removed, or whose certificate is overdue, needs a manager too.
-	c.Seen(other.NodeID, at.Addr())
+	c.answeredAt(other.NodeID, at)
 	to := Dialed(address, 0, func(context.Context) (*tls.Conn, error) { return conn, nil })
 	res, err := Ask(ctx, to, Conn.GetManagers, &peerv1.GetManagersRequest{})
 	if connect.CodeOf(err) == connect.CodeUnimplemented {
