@@ -322,6 +322,9 @@ func (in *Ingress) datagram(b []byte, size int) {
 		in.drop(o.net, reason, frames, b)
 		return
 	}
+	if in.known && !header.Ethernet(f).Dst().IsMulticast() {
+		in.view.vteps[in.vtep].share(in.opt.Worker).noteUnicast(in.now)
+	}
 	if in.p.TCPFlags&header.TCPSyn != 0 {
 		in.clamp(o.net, f, sum)
 	}

@@ -139,10 +139,11 @@ func (t *Tables) CountArrived(f *Fate, p Pair, frames, bytes int, now int64) {
 	}
 	f.Net.Counters.UnderlayIn.Add(frames, bytes)
 	f.Net.Counters.TAPOut.Add(frames, bytes)
-	heard := &t.view.Load().vteps[f.VTEP].share(0).heard
-	if heard.Load() < now {
-		heard.Store(now)
+	share := t.view.Load().vteps[f.VTEP].share(0)
+	if share.heard.Load() < now {
+		share.heard.Store(now)
 	}
+	share.noteUnicast(now)
 	if f.Net.Learning {
 		f.Net.FDB.Refresh(p.Src, f.VTEP, uint32(now/1e9))
 	}

@@ -34,6 +34,8 @@ type vtepShare struct {
 
 	unicast   atomic.Uint64 // frames for a station behind the VTEP
 	awaitsKey atomic.Bool
+
+	heardUnicast atomic.Int64
 }
 
 // Totals is the traffic of a network, as Counters.Totals has read it.

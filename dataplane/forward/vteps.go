@@ -48,6 +48,22 @@ func (v VTEP) Heard() int64 {
 	return last
 }
 
+// HeardUnicast is Heard for the unicast frames that were accepted. Probes and broadcasts do not count.
+func (v VTEP) HeardUnicast() int64 {
+	var last int64
+	for i := range v.shares {
+		last = max(last, v.shares[i].heardUnicast.Load())
+	}
+	return last
+}
+
+// noteUnicast records that a unicast frame has arrived. The time changes once per batch, so most calls write nothing.
+func (s *vtepShare) noteUnicast(now int64) {
+	if s.heardUnicast.Load() < now {
+		s.heardUnicast.Store(now)
+	}
+}
+
 // Sent returns the number of datagrams passed to the kernel for v. It includes failed sends.
 func (v VTEP) Sent() uint64 {
 	var frames uint64

@@ -41,6 +41,21 @@ func TestOnlyUnicastMakesAPeerBusy(t *testing.T) {
 	}
 }
 
+func TestOnlyUnicastCountsAsHeardUnicast(t *testing.T) {
+	w := newWorld(t, full, peerB, peerC)
+	broadcast := frametest.UDP4(frametest.Opts{DstMAC: addr.Broadcast}).Bytes()
+	unicast := frametest.UDP4(frametest.Opts{}).Bytes()
+	w.receive(train(peerB, encap(w.net.VNI, broadcast)), train(peerC, encap(w.net.VNI, unicast)))
+	b, c := w.tables.VTEP(0), w.tables.VTEP(1)
+	if b.Heard() == 0 || b.HeardUnicast() != 0 || c.HeardUnicast() != c.Heard() {
+		t.Errorf("heard at %d and %d, and unicast at %d and %d", b.Heard(), c.Heard(), b.HeardUnicast(), c.HeardUnicast())
+	}
+	w.tables.CountArrived(&Fate{Net: w.net}, Pair{}, 1, 100, 5e9)
+	if got := b.HeardUnicast(); got != 5e9 {
+		t.Errorf("the fast path's frame was heard at %d", got)
+	}
+}
+
 // A container that starts must not make its host negotiate a key with every other.
 func TestFramesThatAskForKeys(t *testing.T) {
 	mac, ip4, ip6 := frametest.MAC(here), frametest.IP4(here), frametest.IP6(here)
