@@ -104,6 +104,10 @@ func (v *VTEP) WatchPeers(peers []netip.Addr, changed func()) {
 	}
 }
 
+// InUse reports whether this host has exchanged unicast frames with a peer in the last minute. It does no I/O. Without path probes that is
+// unknown, and InUse returns true.
+func (v *VTEP) InUse() bool { return v.peers.Prober == nil || v.peers.Prober.InUse() }
+
 // Liveness returns what path probes say about a watched peer, and the address that datagrams go to, unless that is a relay's or a NAT
 // router's. The address is invalid for a peer that is in no network. Without probes, no peer has ever answered.
 func (v *VTEP) Liveness(peer netip.Addr) (pathmtu.Liveness, netip.Addr) {
