@@ -7,14 +7,15 @@
 //	 1..7   6f 76 6c 70 72 62 31: reserved in a VXLAN header, whose receiver ignores them
 //	 8      type: 1 probe, 2 acknowledgement, 3 train request, 4 test, 5 test answer, 6 rekey request, 7 withdrawal,
 //	        8 request for a location, 9 location
-//	 9      0, or 2 in an acknowledgement if both ends reassemble split datagrams
+//	 9      0; in an acknowledgement the sum of 2 if both ends reassemble split datagrams, and 4 if the probe asked for that and came
+//	        by a TLS connection
 //	10..11  size of the outer IP packet with its IP header, as a probe was sent or as it arrived
 //	12..15  key: the first 4 bytes of SHA-256 of the key
 //	16..23  nonce: random per probe, echoed by the acknowledgement; the flow in a train request or withdrawal;
 //	        the old key's index in a rekey request
 //	24..39  sender: the address that identifies the sending node
 //	40..55  observed: in an acknowledgement, the probe's source address; in a location, the subject's outside address;
-//	        in a probe the sum of 1 if the sender takes batches, and 2 if it reassembles
+//	        in a probe the sum of 1 if the sender takes batches, 2 if it reassembles, and 4 if it asks whether the probe comes by TLS
 //	56..71  tag: HMAC-SHA-256 of all other bytes, truncated to 16 bytes (RFC 2104, section 5)
 //	72..    padding: zeros in a probe, arbitrary in a test and its answer
 //

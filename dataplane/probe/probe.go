@@ -43,6 +43,9 @@ const (
 
 	flagBatches     = 1
 	flagReassembles = 2
+	flagTLS         = 4
+
+	flagsOfAck = flagReassembles | flagTLS
 )
 
 // Type is the message type.
@@ -98,8 +101,11 @@ type Message struct {
 	// Reassembles says that the sender takes datagrams in pieces. In a Probe it replaces Observed.
 	// An Ack may have it only if its probe did.
 	Reassembles bool
-	Subject     netip.Addr // Locate and Location only: identifies the node in question, which the hub sees at Observed and Port
-	Port        uint16
+	// TLS in a Probe asks whether its last hop is a TLS connection, and replaces Observed. In an Ack it says yes.
+	// An Ack may have it only if its probe did.
+	TLS     bool
+	Subject netip.Addr // Locate and Location only: identifies the node in question, which the hub sees at Observed and Port
+	Port    uint16
 }
 
 // Errors returned by Parse.
@@ -155,7 +161,7 @@ func (k Keys) sign(b []byte, m *Message) {
 		clear(b[offObserved:offTag])
 		b[offProbeFlags] = m.flags()
 	case m.Type == Ack:
-		b[offAckFlags] = m.flags() & flagReassembles
+		b[offAckFlags] = m.flags() & flagsOfAck
 	case m.Type.locates():
 		putAddr(b[offSubject:offPort], m.Subject)
 		binary.BigEndian.PutUint16(b[offPort:], m.Port)
@@ -172,6 +178,9 @@ func (m *Message) flags() (flags byte) {
 	}
 	if m.Reassembles {
 		flags |= flagReassembles
+	}
+	if m.TLS {
+		flags |= flagTLS
 	}
 	return flags
 }
@@ -193,7 +202,7 @@ func (k Keys) Parse(datagram []byte) (Message, error) {
 	unknown := t < Probe || t > Location
 	wrongLength := fixed && len(datagram) != Len || t.locates() && len(datagram) != LocationLen
 	ackFlags := datagram[offAckFlags]
-	wrongFlags := ackFlags != 0 && (t != Ack || ackFlags != flagReassembles)
+	wrongFlags := ackFlags != 0 && (t != Ack || ackFlags&^flagsOfAck != 0)
 	wrongShape := shape != ShapePlain && t != Test && t != Answer
 	if unknown || wrongLength || wrongShape || wrongFlags {
 		return Message{}, ErrType
@@ -217,8 +226,9 @@ func (k Keys) Parse(datagram []byte) (Message, error) {
 	case t == Probe && hasProbeFlags(datagram):
 		flags := datagram[offProbeFlags]
 		m.Observed, m.Batches, m.Reassembles = netip.Addr{}, flags&flagBatches != 0, flags&flagReassembles != 0
+		m.TLS = flags&flagTLS != 0
 	case t == Ack:
-		m.Reassembles = ackFlags != 0
+		m.Reassembles, m.TLS = ackFlags&flagReassembles != 0, ackFlags&flagTLS != 0
 	case t.locates():
 		m.Subject, m.Port = getAddr(datagram[offSubject:offPort]), binary.BigEndian.Uint16(datagram[offPort:])
 	}

@@ -15,12 +15,15 @@ type candidate struct {
 	port      uint16     // of a peer behind NAT; otherwise 0
 	toPort    uint16     // see hop.port
 	relay     *peer      // nil = direct
+	tlsNode   netip.Addr // see hop.tlsNode
 	wasChosen bool
 	origin    Origin
 	search    *Search // nil until there has been a route
 	route     Route   // the last known one
 	routeErr  error   // error of the last route lookup
 	gone      bool    // removed from the peer
+
+	arrivesByTLS bool // as of the last acknowledgement
 
 	askRoute     bool // the route has to be looked up
 	routeChanged bool // a routing change triggered the lookup
@@ -51,25 +54,29 @@ type hop struct {
 	local, remote netip.Addr
 	port          uint16     // the destination port, if it goes from the VXLAN port; 0 = to the VXLAN port, from a port of the pool
 	forwardTo     netip.Addr // the node for which the relay at remote gets it; invalid = it is for remote
+	tlsNode       netip.Addr // the node whose TLS connection takes it; invalid = it goes by UDP
 }
 
 func (c *candidate) hop() hop {
-	h := hop{local: c.route.Local, remote: c.remote, port: c.toPort}
+	h := hop{local: c.route.Local, remote: c.remote, port: c.toPort, tlsNode: c.tlsNode}
 	if c.relay != nil {
 		h.forwardTo = c.peer.address
 	}
 	return h
 }
 
-// plain reports whether the path passes neither a relay nor the NAT of a node.
-func (c *candidate) plain() bool { return c.relay == nil && c.toPort == 0 && !c.peer.behindNAT() }
+// plain reports whether the path is direct UDP, and does not pass the NAT of a node.
+func (c *candidate) plain() bool { return c.directUDP() && c.toPort == 0 && !c.peer.behindNAT() }
 
 // isSource reports whether a message has come by this candidate's path.
 func (c *candidate) isSource(from Source) bool {
 	if c.relay != nil {
 		return from.Relay == c.relay.address && from.Addr == c.peer.address
 	}
-	return !from.Relay.IsValid() && from.Addr == c.remote && (c.port == 0 || c.port == from.Port)
+	if c.origin == OriginTLS {
+		return from.TLS && !from.Relay.IsValid() && from.Addr == c.peer.address
+	}
+	return !from.named() && from.Addr == c.remote && (c.port == 0 || c.port == from.Port)
 }
 
 // routeDue reports whether a route lookup is due.
@@ -127,7 +134,7 @@ func (c *candidate) usable() bool { return c.state() == StateReachable }
 // answered there. The private address of a node behind NAT may be any host's here, and its outside port may go to another node.
 func (c *candidate) accepted() bool {
 	switch {
-	case c.relay != nil:
+	case !c.directUDP():
 		return false
 	case c.port != 0:
 		return !c.answered.IsZero() && c.mistaken.IsZero()
@@ -183,6 +190,9 @@ func (c *candidate) grade() int {
 	}
 	if c.relay != nil {
 		grade += 4
+	}
+	if c.passesTLS() {
+		grade += 8
 	}
 	return grade
 }

@@ -41,7 +41,7 @@ func (d *directory) index() {
 	for _, p := range d.order {
 		for _, c := range p.candidates {
 			switch at := netip.AddrPortFrom(c.remote, c.port); {
-			case c.relay != nil:
+			case !c.directUDP():
 			case c.port != 0:
 				d.byPort[at] = append(d.byPort[at], c)
 			default:
@@ -74,11 +74,17 @@ func (d *directory) candidatesOf(in *received, throughNAT bool) []*candidate {
 	if throughNAT {
 		return d.byPort[netip.AddrPortFrom(in.from.Addr, in.from.Port)]
 	}
-	if !in.from.Relay.IsValid() {
+	if !in.from.named() {
 		return d.byRemote[in.from.Addr]
 	}
-	if p := d.byName[in.Sender]; p != nil && p.through(in.from.Relay) != nil {
-		return []*candidate{p.through(in.from.Relay)}
+	p := d.byName[in.Sender]
+	if p == nil {
+		return nil
+	}
+	for _, c := range p.candidates {
+		if c.isSource(in.from) {
+			return []*candidate{c}
+		}
 	}
 	return nil
 }

@@ -18,6 +18,7 @@
 //   - engine (engine.go, receive.go, status.go): polls the peers and validates messages. Its state is in localHost (local.go),
 //     directory (directory.go), flights (flights.go), and outbox and news (outbox.go).
 //   - tester (exchange.go): test packets on request.
+//   - tls.go: the TLS connection between a node and a hub, which is the last resort.
 //   - budget (budget.go, schedule.go): how often each peer is probed, so that the cost follows the traffic.
 //   - Liveness (liveness.go): whether the peers that a caller depends on still answer.
 //   - zeroChecksum (zero.go): whether an IPv6 path carries datagrams without a UDP checksum.

@@ -204,7 +204,7 @@ func (e *engine) pollPeer(now time.Time, p *peer) {
 	// Repeat, because a new or doubtful choice makes further probes due.
 	var again time.Time
 	for range 3 {
-		again = e.updateRelays(now, p)
+		again = e.updateDetours(now, p)
 		for _, c := range p.candidates {
 			if c.search != nil && !now.Before(c.notBefore) {
 				e.pollCandidate(now, c)
@@ -214,8 +214,8 @@ func (e *engine) pollPeer(now time.Time, p *peer) {
 		if moved != nil {
 			e.noteMove(p, moved)
 		}
-		lacksRelays := len(e.hubs.relays) > 0 && !now.Before(p.relaysUntil) && e.host.needsHub(p)
-		if moved == nil && !p.promptOthers(now) && !lacksRelays {
+		lacksDetours := e.hubs.exist() && !now.Before(p.detoursUntil) && e.host.needsHub(p)
+		if moved == nil && !p.promptOthers(now) && !lacksDetours {
 			break
 		}
 	}
@@ -238,9 +238,13 @@ func (e *engine) noteMove(p *peer, from *candidate) {
 	e.counters.Moves++
 	c := p.chosen
 	switch {
+	case c.origin == OriginTLS:
+		e.log.Info("a TLS connection carries the traffic to a peer", "peer", p.address, "reason", e.host.whyTLS(p))
 	case c.relay != nil:
 		e.log.Info("a relay carries the traffic to a peer",
-			"peer", p.address, "relay", c.relay.address, "reason", e.host.whyRelayed(p), "path_mtu", int(c.path()))
+			"peer", p.address, "relay", c.relay.address, "reason", e.host.whyChosen(p), "path_mtu", int(c.path()))
+	case from.origin == OriginTLS && c.usable():
+		e.log.Info("the traffic to a peer moved from a TLS connection to UDP", "peer", p.address, "address", c.remote)
 	case from.relay != nil && c.usable():
 		e.log.Info("the traffic to a peer moved from a relay to a direct path",
 			"peer", p.address, "address", c.remote, "path_mtu", int(c.path()))
@@ -258,7 +262,8 @@ func (e *engine) pollCandidate(now time.Time, c *candidate) {
 	}
 	pace := c.peer.pace(now, c)
 	pace.Watched, pace.Stretch = e.watchesClosely(now, c.peer), e.budget.stretch(now, c.peer)
-	if c.relay == nil && e.showsItself(c.peer) {
+	pace.Quiet = c.quiet(now)
+	if c.directUDP() && e.showsItself(c.peer) {
 		pace.Watched, pace.Urgent = true, c.peer.direct() == nil
 	}
 	s.SetPace(pace)
@@ -291,7 +296,9 @@ func (e *engine) sendProbe(c *candidate, p Probe, zero bool) {
 	e.counters.ProbesSent++
 	e.out.emit(outgoing{
 		hop: c.hop(), length: p.Size - headersLen(c.remote), zero: zero,
-		message: probe.Message{Type: probe.Probe, Size: p.Size, Nonce: nonce, Batches: e.host.batches, Reassembles: e.host.extended()},
+		message: probe.Message{
+			Type: probe.Probe, Size: p.Size, Nonce: nonce, Batches: e.host.batches, Reassembles: e.host.extended(), TLS: c.relay != nil,
+		},
 	})
 }
 
@@ -302,7 +309,7 @@ func (e *engine) sendControl(o outgoing) {
 	if len(known) == 0 {
 		return
 	}
-	if c := known[0].peer.chosen; c != nil && !c.plain() {
+	if c := known[0].peer.chosen; c != nil && (!c.plain() || !o.local.IsValid()) {
 		if c.state() == StateNoRoute {
 			return
 		}
@@ -322,6 +329,8 @@ func (e *engine) failed(now time.Time, o *outgoing, err error) {
 		f, out := e.flights.find(o.message.Nonce)
 		e.flights.remove(o.message.Nonce)
 		switch {
+		case errors.Is(err, ErrNoConnection): // the node is down, or has an older release
+			return
 		case !out || !f.current():
 		case errors.Is(err, ErrTooLarge):
 			f.search.TooLarge(now, f.probe)

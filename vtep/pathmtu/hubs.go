@@ -28,12 +28,14 @@ type hubSet struct {
 	relaysPrompted time.Time
 }
 
+func (s *hubSet) exist() bool { return s.includesSelf || len(s.all) > 0 }
+
 func (s *hubSet) has(p *peer) bool { return slices.Contains(s.all, p) }
 
 // find looks up the hubs among the peers, after the peers, the hubs or this host's own address have changed. It reports whether the result
 // is new.
 func (s *hubSet) find(host *localHost, peers *directory) (changed bool) {
-	all, relays := s.all, s.relays
+	all, relays, includedSelf := s.all, s.relays, s.includesSelf
 	s.all, s.relays, s.includesSelf = nil, nil, false
 	for _, h := range s.wanted {
 		p := peers.byName[h.Address]
@@ -47,12 +49,12 @@ func (s *hubSet) find(host *localHost, peers *directory) (changed bool) {
 			s.all = append(s.all, p)
 		}
 	}
-	return !slices.Equal(all, s.all) || !slices.Equal(relays, s.relays)
+	return !slices.Equal(all, s.all) || !slices.Equal(relays, s.relays) || includedSelf != s.includesSelf
 }
 
 // locators returns the hubs that can be asked where a peer is.
 func (s *hubSet) locators(p *peer) []*peer {
-	return slices.DeleteFunc(slices.Clone(s.all), func(hub *peer) bool { return hub == p || hub.direct() == nil })
+	return slices.DeleteFunc(slices.Clone(s.all), func(hub *peer) bool { return hub == p || hub.directUDP() == nil })
 }
 
 // promptRelays probes the relays themselves while frames for a peer have no path. Without traffic of their own, they are probed too rarely

@@ -56,7 +56,8 @@ func (e *engine) setWatched(watched map[netip.Addr]bool) {
 // watchesClosely reports whether a peer gets a probe every watchEvery.
 func (e *engine) watchesClosely(now time.Time, p *peer) bool {
 	recentlyUsed := !p.trafficAt.IsZero() && now.Sub(p.trafficAt) < watchLasts
-	return e.watched[p.address] && (e.budget.few() || recentlyUsed)
+	quiet := p.chosen != nil && p.chosen.quiet(now) > 0
+	return e.watched[p.address] && !quiet && (e.budget.few() || recentlyUsed)
 }
 
 // livenessOf judges a peer by its chosen candidate.

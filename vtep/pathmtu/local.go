@@ -13,6 +13,7 @@ type localHost struct {
 	self      netip.Addr
 	vxlanPort uint16
 	symmetric bool // Config.SendSymmetric is set
+	tls       bool // Config.SendTLS is set
 	tryZero   bool // probe IPv6 paths without a checksum, too
 	batches   bool // the last result of Config.Batches
 }
@@ -36,16 +37,16 @@ func (h *localHost) destinationPort(port uint16) uint16 {
 
 // sentThroughNAT reports whether a node behind NAT has sent a message directly.
 func (h *localHost) sentThroughNAT(in *received) bool {
-	return h.extended() && addr.IsPlaceholder(in.Sender) && in.from.Port != 0 && !in.from.Relay.IsValid()
+	return h.extended() && addr.IsPlaceholder(in.Sender) && in.from.Port != 0 && !in.from.named()
 }
 
-// needsHub reports whether a peer needs a relay, or a hub that locates it. Without NAT, the direct path is tried first.
+// needsHub reports whether a peer needs a relay, a TLS connection, or a hub that locates it. Without NAT, the direct path is tried first.
 func (h *localHost) needsHub(p *peer) bool {
 	if !p.node || p.chosen == nil || p.hasDirectPath() || p.forbidden() {
 		return false
 	}
 	c := p.chosen
 	awaitsFirstAnswer := c.search == nil || c.state() == StateUnanswered && !c.search.Settled()
-	untried := c.relay == nil && c.routeErr == nil && awaitsFirstAnswer
+	untried := c.directUDP() && c.routeErr == nil && awaitsFirstAnswer
 	return !untried || h.crossesNAT(p)
 }

@@ -153,9 +153,10 @@ func (m *meter) runDue(c *candidate) time.Time {
 	return c.search.nextInPhase(latest(m.next, c.notBefore), pace.stretched(sweepEvery))
 }
 
-// sweeps reports whether an address is measured. Outside a cluster, one that has never sent a probe is another kind of VTEP.
+// sweeps reports whether an address is measured. Outside a cluster, one that has never sent a probe is another kind of VTEP. A TLS
+// connection has no source ports, and hides loss.
 func (w *sweeper) sweeps(c *candidate) bool {
-	return w.ports > 0 && c.state() != StateNoRoute && !(w.host.keys.Public() && c.heard.IsZero())
+	return w.ports > 0 && !c.passesTLS() && c.state() != StateNoRoute && !(w.host.keys.Public() && c.heard.IsZero())
 }
 
 // valid returns the answer masks of the usable sweeps, and the number of trailing unanswered sweeps. Those indicate an

@@ -43,7 +43,7 @@ func (e *engine) showsItself(p *peer) bool {
 
 // pollLocate asks a hub for a peer that has no direct path, if that is due. It returns when to call it again.
 func (e *engine) pollLocate(now time.Time, p *peer) time.Time {
-	foundDirect := p.challenger != nil && p.challenger.relay == nil
+	foundDirect := p.challenger != nil && p.challenger.directUDP()
 	if len(e.hubs.all) == 0 || !e.host.needsHub(p) || foundDirect {
 		p.locating = locating{}
 		return now.Add(time.Hour)
@@ -55,7 +55,7 @@ func (e *engine) pollLocate(now time.Time, p *peer) time.Time {
 	hubs := e.hubs.locators(p)
 	if len(hubs) > 0 { // in turn, because a hub may have no path to that peer
 		e.out.emit(outgoing{
-			hop: hubs[l.tries%len(hubs)].direct().hop(), length: probe.LocationLen,
+			hop: hubs[l.tries%len(hubs)].directUDP().hop(), length: probe.LocationLen,
 			message: probe.Message{Type: probe.Locate, Subject: p.address},
 		})
 	}
@@ -80,7 +80,7 @@ func (e *engine) receiveLocate(now time.Time, m *probe.Message) {
 		e.ignore(IgnoreStranger)
 		return
 	}
-	if asker.direct() == nil || subject.direct() == nil {
+	if asker.directUDP() == nil || subject.directUDP() == nil {
 		return // the asker repeats its request
 	}
 	if !e.acks.take(now, acksPerSecond, acksAtOnce, acksForPeers) {
@@ -88,9 +88,9 @@ func (e *engine) receiveLocate(now time.Time, m *probe.Message) {
 		return
 	}
 	tell := func(to, about *peer) {
-		at := about.direct()
+		at := about.directUDP()
 		e.out.emit(outgoing{
-			hop: to.direct().hop(), length: probe.LocationLen,
+			hop: to.directUDP().hop(), length: probe.LocationLen,
 			message: probe.Message{Type: probe.Location, Subject: about.address, Observed: at.remote, Port: at.port},
 		})
 	}
@@ -109,7 +109,7 @@ func (e *engine) receiveLocation(now time.Time, m *probe.Message) {
 		e.observe(now, p, m.Observed, m.Port)
 	}
 	for _, c := range p.candidates {
-		if c.relay == nil && c.search != nil {
+		if c.directUDP() && c.search != nil {
 			c.search.Prompt(now)
 			c.notBefore = earlier(c.notBefore, now)
 		}

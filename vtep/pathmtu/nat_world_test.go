@@ -1,6 +1,7 @@
 package pathmtu
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -42,6 +43,7 @@ type site struct {
 	kind     siteKind
 	outside  netip.Addr
 	mtu      int
+	noUDP    bool // its router drops all UDP
 	mappings []*mapping
 }
 
@@ -61,6 +63,8 @@ type node struct {
 	name, local  netip.Addr
 	relays, down bool
 	forbidden    netip.Addr // its route there is not allowed
+	noTLS        bool       // its connections take no datagrams, as those of 0.6.0
+	sentByTLS    int
 }
 
 func newInternet(t testing.TB, seed uint64) *internet {
@@ -105,6 +109,7 @@ func (w *internet) addAt(s *site) *node {
 		return n.sendTo(poolPort, netip.AddrPortFrom(to, vxlanPort), b)
 	}
 	cfg.SendSymmetric = func(_ netip.Addr, to netip.AddrPort, b []byte) error { return n.sendTo(vxlanPort, to, b) }
+	cfg.SendTLS = n.sendTLS
 	n.prober, _ = newProber(cfg, w.rng.Uint64)
 	w.nodes = append(w.nodes, n)
 	return n
@@ -169,7 +174,7 @@ func (n *node) sendTo(port uint16, to netip.AddrPort, b []byte) error {
 	}
 	from := netip.AddrPortFrom(n.site.outside, n.translate(port, to))
 	for _, s := range w.sites {
-		if s.outside != to.Addr() || s == n.site || size > min(s.mtu, n.site.mtu) || w.cut[[2]*site{s, n.site}] || w.cut[[2]*site{n.site, s}] {
+		if s.noUDP || n.site.noUDP || s.outside != to.Addr() || s == n.site || size > min(s.mtu, n.site.mtu) || w.cut[[2]*site{s, n.site}] || w.cut[[2]*site{n.site, s}] {
 			continue
 		}
 		w.at(10*time.Millisecond, func() {
@@ -232,13 +237,17 @@ func (n *node) sender(from netip.AddrPort) (name netip.Addr) {
 }
 
 func (n *node) arrive(from netip.AddrPort, b []byte) {
-	source := Source{Addr: from.Addr(), Port: from.Port()}
-	switch sender := n.sender(from); {
+	n.receive(Source{Addr: from.Addr(), Port: from.Port()}, n.sender(from), b)
+}
+
+func (n *node) receive(source Source, sender netip.Addr, b []byte) {
+	size := len(b) + headersLen(source.Addr)
+	switch {
 	case n.down, header.IsRelay(b) && !sender.IsValid():
 		return
 	case !header.IsRelay(b):
 	case header.Relay(b).Forwarded():
-		source, b = Source{Addr: header.Relay(b).Node(), Relay: sender}, b[header.RelayLen:]
+		source, b = Source{Addr: header.Relay(b).Node(), Relay: sender, TLS: source.TLS}, b[header.RelayLen:]
 	default:
 		if c := n.told[header.Relay(b).Node()]; n.relays && !c.Relay.IsValid() {
 			header.Relay(b).EncodeFrom(sender)
@@ -247,15 +256,17 @@ func (n *node) arrive(from netip.AddrPort, b []byte) {
 		return
 	}
 	if string(b) == aFrame {
-		n.frameFrom(source, from)
+		n.frameFrom(source, sender)
 		return
 	}
-	n.prober.ReceiveFrom(n.local, source, b, len(b)+headersLen(from.Addr()))
+	n.prober.ReceiveFrom(n.local, source, b, size)
 	n.wake()
 }
 
 func (n *node) sendBy(c Choice, b []byte) {
-	if c.Port != 0 {
+	if c.TLS {
+		_ = n.sendTLS(cmp.Or(c.Relay, c.Peer), b)
+	} else if c.Port != 0 {
 		_ = n.sendTo(vxlanPort, netip.AddrPortFrom(c.Remote, c.Port), b)
 	} else if c.Remote.Is4() {
 		_ = n.sendTo(poolPort, netip.AddrPortFrom(c.Remote, vxlanPort), b)
@@ -265,8 +276,7 @@ func (n *node) sendBy(c Choice, b []byte) {
 const aFrame = "frame"
 
 // frameFrom counts a frame under its sender.
-func (n *node) frameFrom(source Source, from netip.AddrPort) {
-	sender := n.sender(from)
+func (n *node) frameFrom(source Source, sender netip.Addr) {
 	if source.Relay.IsValid() {
 		sender = source.Addr
 	}

@@ -33,6 +33,9 @@ type Config struct {
 	// the host reassembles split datagrams, and finds paths through NAT and through relays.
 	SendSymmetric func(local netip.Addr, remote netip.AddrPort, payload []byte) error
 	Port          uint16
+	// SendTLS is Send on the TLS connection between this host and a node, of which one is a hub. If it is set, such a connection is the
+	// last resort. It takes effect only with SendSymmetric.
+	SendTLS func(node netip.Addr, payload []byte) error
 	// Route looks up the route to remote. An error means that remote is currently unreachable.
 	Route func(remote netip.Addr) (Route, error)
 	// Traffic returns how many frames were sent to the peer so far; probes do not count.
@@ -111,6 +114,7 @@ const (
 	OriginStated   Origin = iota // configured in Peer.Candidates
 	OriginObserved               // an authenticated probe of the peer came from it, to this host or to a hub
 	OriginRelay                  // it is the address of a relay
+	OriginTLS                    // it is the TLS connection between a node and a hub
 )
 
 func (o Origin) String() string {
@@ -119,6 +123,8 @@ func (o Origin) String() string {
 		return "observed"
 	case OriginRelay:
 		return "relay"
+	case OriginTLS:
+		return "tls"
 	}
 	return "stated"
 }
@@ -166,6 +172,9 @@ type Choice struct {
 	// AcceptPorts has the sources of a peer behind NAT, which Accept leaves out; read-only.
 	AcceptPorts []netip.AddrPort
 	Splits      bool // the peer reassembles split datagrams, or is a node that has not had the time to say so
+	// TLS says that datagrams take the TLS connection to the relay, or else to the peer. The addresses and sizes are then those of the
+	// UDP path that it stands in for. Without one, Local is invalid, and Remote may be unspecified.
+	TLS bool
 }
 
 // PeerStatus describes a peer.
@@ -180,7 +189,7 @@ type PeerStatus struct {
 	Loss       Loss
 	Heard      time.Time // when the last message of its prober came; zero = never
 	Busy       bool      // frames went to it in the last few seconds
-	Why        string    // why the path is relayed, or how it passes NAT; "" for other paths
+	Why        string    // why the path is relayed or takes TLS, or how it passes NAT; "" for other paths
 }
 
 // CandidateStatus describes one address of a peer.

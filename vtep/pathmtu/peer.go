@@ -15,7 +15,7 @@ const (
 // peer is a remote VTEP and the choice among its addresses.
 type peer struct {
 	address      netip.Addr
-	candidates   []*candidate // configured addresses in order, then observed ones and relays
+	candidates   []*candidate // configured addresses in order, then observed ones, relays and TLS
 	listedAsNode bool         // see Peer.Node
 	node         bool         // it is listed so, and the engine is extended
 
@@ -35,11 +35,12 @@ type peer struct {
 	phase     float64   // of its periodic probes; see Search.spread
 	liveness  Liveness
 
-	batches     batching
-	reassembles answer    // as of its last acknowledgement
-	relaysUntil time.Time // how long it keeps its candidates for relays
-	hasProbed   bool      // one of its probes has arrived
-	locating    locating
+	batches      batching
+	reassembles  answer    // as of its last acknowledgement
+	detoursUntil time.Time // how long it keeps its candidates for relays and TLS
+	strays       bool      // a route to it is forbidden, and the TLS connection may take that one
+	hasProbed    bool      // one of its probes has arrived
+	locating     locating
 
 	moves, blackHoles uint64
 	tests             []TestResult // of the last test; nil if it did not answer
@@ -103,7 +104,7 @@ func (p *peer) setCandidates(configured []netip.Addr, vxlanPort uint16, start ti
 // find returns the direct candidate with this address and port, or nil.
 func find(candidates []*candidate, remote netip.Addr, port uint16) *candidate {
 	for _, c := range candidates {
-		if c.remote == remote && c.port == port && c.relay == nil {
+		if c.remote == remote && c.port == port && c.directUDP() {
 			return c
 		}
 	}
@@ -181,7 +182,7 @@ func (p *peer) pace(now time.Time, c *candidate) Pace {
 	mayAnswer := pace.Known || pace.Others > 0
 	unreachable := p.chosen == nil || !p.chosen.usable()
 	pace.Dark = pace.Traffic && mayAnswer && unreachable && c.origin == OriginStated
-	pace.Urgent = pace.Traffic && unreachable && c.relay != nil
+	pace.Urgent = pace.Traffic && unreachable && !c.directUDP()
 	return pace
 }
 
@@ -204,7 +205,7 @@ func (p *peer) choose(now time.Time) (moved *candidate) {
 		p.chosen, p.since = p.fallback(), now
 	}
 	best := p.best()
-	if best != nil && p.chosen.relay != nil {
+	if best != nil && !p.chosen.directUDP() {
 		p.decided = true // frames may be on their way already, so a direct path has to win a challenge
 	}
 	switch {
@@ -261,10 +262,10 @@ func (p *peer) challenge(now time.Time, best *candidate) (moved *candidate) {
 	return nil
 }
 
-// winsNeeded returns how many probes the challenger has to answer. One is enough to leave a relay for a path that has never failed: by
-// then the peer has probed that path too, and accepts frames from it.
+// winsNeeded returns how many probes the challenger has to answer. One is enough to leave a relay or TLS for a path that has never
+// failed: by then the peer has probed that path too, and accepts frames from it.
 func (p *peer) winsNeeded() int {
-	if p.chosen.relay != nil && p.challenger.relay == nil && !p.challenger.wasChosen {
+	if !p.chosen.directUDP() && p.challenger.directUDP() && !p.challenger.wasChosen {
 		return 1
 	}
 	return winsNeeded
@@ -283,7 +284,7 @@ func (p *peer) move(now time.Time, to *candidate) (from *candidate) {
 // of a peer behind NAT gets no frames before it has answered.
 func (p *peer) fallback() *candidate {
 	for _, c := range p.candidates {
-		if c.state() != StateNoRoute && c.origin != OriginObserved && c.port == 0 {
+		if c.state() != StateNoRoute && c.origin != OriginObserved && c.origin != OriginTLS && c.port == 0 {
 			return c
 		}
 	}
@@ -292,7 +293,7 @@ func (p *peer) fallback() *candidate {
 
 func (p *peer) allAnswered() bool {
 	return !slices.ContainsFunc(p.candidates, func(c *candidate) bool {
-		return c.state() != StateNoRoute && !(c.usable() && c.search.Settled())
+		return c.origin != OriginTLS && c.state() != StateNoRoute && !(c.usable() && c.search.Settled())
 	})
 }
 
@@ -345,7 +346,7 @@ func (p *peer) choice() Choice {
 		Peer: p.address, Remote: c.remote, Local: c.route.Local, Device: c.route.Device, Underlay: c.route.MTU,
 		Path: c.path(), State: c.state(), ZeroChecksum: c.zero.passes, DeadPorts: c.meter.dead,
 		Batches: p.batches.here && p.batches.there && c.usable(),
-		Port:    c.toPort, Splits: p.splits(),
+		Port:    c.toPort, Splits: p.splits(), TLS: c.tlsNode.IsValid(),
 	}
 	if c.relay != nil {
 		choice.Relay = c.relay.address
@@ -396,6 +397,7 @@ func (c *Choice) equal(o *Choice) bool {
 		c.Port == o.Port &&
 		c.Relay == o.Relay &&
 		c.Splits == o.Splits &&
+		c.TLS == o.TLS &&
 		slices.Equal(c.AcceptPorts, o.AcceptPorts) &&
 		slices.Equal(c.Accept, o.Accept)
 }

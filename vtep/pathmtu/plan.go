@@ -18,6 +18,8 @@ type Pace struct {
 	Watched bool // the failure of the peer has to be noticed at once
 	Urgent  bool // other paths wait for this one, so it is probed every second while it does not answer
 	Stretch int  // multiplies the intervals, so that all peers fit the budget of the host; 0 = 1
+
+	Quiet time.Duration // replaces the intervals: the path gets only a small probe, this often; 0 = it does not
 }
 
 // stretched returns an interval as the budget of the host allows it.
@@ -46,6 +48,7 @@ const (
 	idleRaise = time.Minute
 	idleSmall = 10 * time.Second
 	idleOther = 15 * time.Second
+	quietAsk  = time.Minute
 )
 
 // costOf returns the bytes of a probe, an accompanying small probe, and both acknowledgements.
@@ -60,7 +63,7 @@ func every(bytes, rate int, least time.Duration) time.Duration {
 
 func (s *Search) fullInterval() time.Duration {
 	switch {
-	case s.lo == 0 || !s.pace.Chosen:
+	case s.lo == 0 || !s.pace.Chosen || s.pace.Quiet > 0:
 		return 0
 	case s.pace.Traffic:
 		return s.pace.stretched(every(s.costOf(s.lo), busyFullRate, busyFull))
@@ -71,7 +74,7 @@ func (s *Search) fullInterval() time.Duration {
 
 func (s *Search) raiseInterval() time.Duration {
 	switch {
-	case s.hi > s.ceil || !s.pace.Chosen:
+	case s.hi > s.ceil || !s.pace.Chosen || s.pace.Quiet > 0:
 		return 0
 	case s.pace.Traffic:
 		return s.pace.stretched(every(s.costOf(s.hi), busyRaiseRate, busyRaise))
@@ -83,6 +86,8 @@ func (s *Search) raiseInterval() time.Duration {
 func (s *Search) smallInterval() time.Duration {
 	others := time.Duration(max(1, s.pace.Others))
 	switch {
+	case s.pace.Quiet > 0:
+		return s.pace.stretched(s.pace.Quiet)
 	case s.watchesClosely():
 		return watchEvery
 	case s.pace.Chosen && s.lo > 0 && s.pace.Traffic:
@@ -110,6 +115,8 @@ func (s *Search) lostInterval() time.Duration {
 	switch stranger := s.phase == phaseNew && !s.pace.Known; {
 	case s.pace.Urgent:
 		return busyAsk
+	case s.pace.Quiet > 0:
+		return s.pace.stretched(min(s.pace.Quiet, quietAsk))
 	case s.pace.Dark && (stranger || !s.pace.Chosen):
 		return s.pace.stretched(darkAsk)
 	case stranger:

@@ -61,6 +61,7 @@ func newProber(cfg Config, random func() uint64) (*Prober, error) {
 	}
 	e := newEngine(cfg.Log, random)
 	e.host.tryZero = cfg.SendZeroChecksum != nil
+	e.host.tls = cfg.SendTLS != nil
 	e.host.symmetric, e.host.vxlanPort = cfg.SendSymmetric != nil, cfg.Port
 	if cfg.SendFrom != nil {
 		e.sweeper.ports = cfg.SourcePorts
@@ -191,7 +192,7 @@ func (p *Prober) lookUp(now time.Time) {
 
 func (p *Prober) lookUpRoute(now time.Time, c *candidate) {
 	route, err := Route{}, errNoMapping
-	if c.relay == nil && !addr.IsPlaceholder(c.remote) {
+	if c.directUDP() && !addr.IsPlaceholder(c.remote) {
 		route, err = p.cfg.Route(c.remote)
 	}
 	if err == nil && !route.Local.IsValid() {
@@ -200,12 +201,15 @@ func (p *Prober) lookUpRoute(now time.Time, c *candidate) {
 	route.Local = route.Local.Unmap()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if c.relay != nil {
+	switch {
+	case c.relay != nil:
 		c.routeByRelay(now)
-		return
+	case c.origin == OriginTLS:
+		c.routeByUDP(now)
+	default:
+		c.toPort = p.engine.host.destinationPort(c.port)
+		c.setRoute(now, route, err)
 	}
-	c.toPort = p.engine.host.destinationPort(c.port)
-	c.setRoute(now, route, err)
 }
 
 // send sends all waiting messages, and reports whether the host refused one as too large.
@@ -227,6 +231,8 @@ func (p *Prober) send(now time.Time) (refused bool) {
 		}
 		var err error
 		switch {
+		case o.tlsNode.IsValid():
+			err = p.cfg.SendTLS(o.tlsNode, p.scratch)
 		case o.port != 0:
 			err = p.cfg.SendSymmetric(o.local, netip.AddrPortFrom(o.remote, o.port), p.scratch)
 		case o.zero:
@@ -275,12 +281,16 @@ func (p *Prober) Receive(local, remote netip.Addr, payload []byte, size int) {
 
 // Source is where a message comes from.
 type Source struct {
-	Addr  netip.Addr // outer source address; for a relayed message, the address that identifies the sender
+	Addr  netip.Addr // outer source address; for a message through a relay or by TLS, the address that identifies the sender
 	Port  uint16     // outer source port; 0 = unknown
 	Relay netip.Addr // identifies the relay; invalid = the message came directly
+	TLS   bool       // its last hop was a TLS connection, so it has no local address
 }
 
-// ReceiveFrom is Receive for paths of all kinds. size is ignored for a relayed message.
+// named reports whether Addr identifies the sender, and is not the source of a packet.
+func (s Source) named() bool { return s.Relay.IsValid() || s.TLS }
+
+// ReceiveFrom is Receive for paths of all kinds. size is ignored for a message through a relay or by TLS.
 func (p *Prober) ReceiveFrom(local netip.Addr, from Source, payload []byte, size int) {
 	from.Addr = from.Addr.Unmap()
 	p.queue.put(arrival{at: p.cfg.Now(), local: local.Unmap(), from: from, size: size}, payload, p.engine.peers.stranger(from.Addr))

@@ -62,8 +62,8 @@ type received struct {
 
 // receive handles a message from the underlay.
 func (e *engine) receive(a *arrival) {
-	now, relayed := a.at, a.from.Relay.IsValid()
-	if e.host.keys.Public() && len(e.peers.byRemote[a.from.Addr]) == 0 || relayed && !e.host.extended() {
+	now, named := a.at, a.from.named()
+	if e.host.keys.Public() && len(e.peers.byRemote[a.from.Addr]) == 0 || named && !e.host.extended() {
 		e.ignore(IgnoreStranger) // not worth parsing
 		return
 	}
@@ -75,15 +75,15 @@ func (e *engine) receive(a *arrival) {
 	case errors.Is(err, probe.ErrBadTag):
 		e.ignore(IgnoreBadTag)
 		return
-	case err != nil || !a.local.IsValid() || !a.from.Addr.IsValid():
+	case err != nil || !a.local.IsValid() && !a.from.TLS || !a.from.Addr.IsValid():
 		e.ignore(IgnoreMalformed)
 		return
-	case relayed && m.Sender != a.from.Addr:
+	case named && m.Sender != a.from.Addr:
 		e.ignore(IgnoreWrongNode)
 		return
 	}
 	in := &received{Message: m, local: a.local, from: a.from, size: a.size, payload: a.size - headersLen(a.from.Addr)}
-	if relayed {
+	if named {
 		in.size, in.payload = relayedSize(m.Size, len(a.payload)), len(a.payload)
 	}
 	in.known = e.peers.candidatesOf(in, e.host.sentThroughNAT(in))
@@ -95,7 +95,7 @@ func (e *engine) receive(a *arrival) {
 
 func (e *engine) dispatch(now time.Time, in *received) {
 	// The sender may use a relay while this host has a direct path, and so no candidate for that relay.
-	fromPeer := len(in.known) > 0 || in.from.Relay.IsValid() && e.peers.byName[in.Sender] != nil
+	fromPeer := len(in.known) > 0 || in.from.named() && e.peers.byName[in.Sender] != nil
 	switch t := in.Type; {
 	case t == probe.Probe:
 		e.receiveProbe(now, in)
@@ -124,7 +124,7 @@ func (e *engine) dispatch(now time.Time, in *received) {
 
 // receiveKeyless notes the peer that has lost all keys.
 func (e *engine) receiveKeyless(in *received) {
-	if in.from.Relay.IsValid() {
+	if in.from.named() {
 		e.news.keyless = append(e.news.keyless, in.Sender)
 		return
 	}
@@ -137,10 +137,11 @@ func (e *engine) receiveKeyless(in *received) {
 
 func (e *engine) receiveProbe(now time.Time, in *received) {
 	reserve := 0.
-	if onTrial(in.known) && !in.from.Relay.IsValid() {
+	if onTrial(in.known) && !in.from.named() {
 		reserve = acksForPeers
 	}
 	ack := probe.Message{Type: probe.Ack, Size: in.size, Nonce: in.Nonce, Reassembles: in.Reassembles && e.host.extended()}
+	ack.TLS = in.TLS && in.from.TLS
 	e.reply(now, in, ack, probe.Len, reserve)
 	if e.host.keys.Public() {
 		for _, c := range in.known {
@@ -154,7 +155,10 @@ func (e *engine) receiveProbe(now time.Time, in *received) {
 		return // not a current peer; the reply is all it needs
 	}
 	p.noteBatches(in.Batches)
-	p.hasProbed = p.hasProbed || !in.from.Relay.IsValid()
+	p.hasProbed = p.hasProbed || !in.from.named()
+	if in.from.TLS && !in.from.Relay.IsValid() {
+		p.probedByTLS(now)
+	}
 	for _, c := range in.known {
 		if c.peer == p {
 			c.prompt(now, in.size)
@@ -162,7 +166,7 @@ func (e *engine) receiveProbe(now time.Time, in *received) {
 		}
 	}
 	switch {
-	case in.from.Relay.IsValid():
+	case in.from.named():
 	case e.host.sentThroughNAT(in):
 		for _, c := range in.known { // the router may have given another node's port to this one
 			if c.search != nil {
@@ -199,11 +203,15 @@ func (e *engine) wayBack(in *received) (h hop, ok bool) {
 	switch {
 	case in.from.Relay.IsValid():
 		relay := e.peers.byName[in.from.Relay]
-		if relay == nil || relay.direct() == nil {
+		if relay == nil || relay.firstHop() == nil {
 			return hop{}, false
 		}
-		h = relay.direct().hop()
+		h = relay.firstHop().hop()
 		h.forwardTo = in.Sender
+	case in.from.TLS:
+		p := e.peers.byName[in.Sender]
+		h.tlsNode = in.Sender
+		return h, p != nil && e.mayUseTLS(p)
 	case e.host.sentThroughNAT(in):
 		h.port = in.from.Port
 	case e.host.extended():
@@ -224,7 +232,7 @@ func (e *engine) reply(now time.Time, in *received, m probe.Message, length int,
 		return
 	}
 	e.counters.AcksSent++
-	if !in.from.Relay.IsValid() {
+	if !in.from.named() {
 		m.Observed = in.from.Addr
 	}
 	e.out.emit(outgoing{hop: back, length: length, message: m, source: answerPort(&m)})
@@ -257,6 +265,7 @@ func (e *engine) receiveAck(now time.Time, in *received) {
 	}
 	first := c.answered.IsZero()
 	c.answered, c.mistaken, c.seenAs = now, time.Time{}, in.Observed
+	c.arrivesByTLS = in.TLS
 	c.peer.reassembles = saidNo
 	if in.Reassembles {
 		c.peer.reassembles = saidYes

@@ -14,14 +14,14 @@ import (
 // A node that has no direct path gets one more candidate for each relay. Its first hop is this host's direct path to the relay. It is
 // probed from end to end like any other, and ranks last.
 
-// relaysLinger is how long the candidates for relays stay after the direct path works. A lossy path would otherwise start their search
-// again and again.
-const relaysLinger = 10 * time.Second
+// detoursLinger is how long the candidates for relays and TLS stay after the direct path works. A lossy path would otherwise start their
+// search again and again.
+const detoursLinger = 10 * time.Second
 
 // followHubs makes the peers without a direct path notice a change of the hubs, or of the path to one.
 func (e *engine) followHubs() {
 	for _, p := range e.peers.order {
-		if p.hasDirectPath() && !p.hasRelays() && !e.hubs.has(p) {
+		if p.hasDirectPath() && !p.hasRelays() && p.connection() == nil && !e.hubs.has(p) {
 			continue
 		}
 		for _, c := range p.candidates {
@@ -42,8 +42,16 @@ func (p *peer) direct() *candidate {
 	return nil
 }
 
-// hasDirectPath reports whether the direct path has answered its last probes.
-func (p *peer) hasDirectPath() bool { return p.direct() != nil && !p.chosen.search.Doubtful() }
+// directUDP is direct, but returns nil for a TLS connection.
+func (p *peer) directUDP() *candidate {
+	if c := p.direct(); c != nil && c.directUDP() {
+		return c
+	}
+	return nil
+}
+
+// hasDirectPath reports whether a direct UDP path has answered its last probes.
+func (p *peer) hasDirectPath() bool { return p.directUDP() != nil && !p.chosen.search.Doubtful() }
 
 func (p *peer) hasRelays() bool {
 	return slices.ContainsFunc(p.candidates, func(c *candidate) bool { return c.relay != nil })
@@ -63,16 +71,21 @@ func (p *peer) forbidden() (forbidden bool) {
 	return forbidden
 }
 
+// updateDetours adds and removes the candidates that a peer has only while it lacks a direct UDP path. It returns when to call it again.
+func (e *engine) updateDetours(now time.Time, p *peer) time.Time {
+	if e.hubs.exist() && e.host.needsHub(p) {
+		p.detoursUntil = now.Add(detoursLinger)
+	}
+	return earlier(e.updateRelays(now, p), e.updateTLS(now, p))
+}
+
 // updateRelays adds and removes a peer's candidates for relays. It returns when to call it again.
 func (e *engine) updateRelays(now time.Time, p *peer) time.Time {
 	never := now.Add(time.Hour)
 	if len(e.hubs.relays) == 0 && !p.hasRelays() {
 		return never
 	}
-	if e.host.needsHub(p) {
-		p.relaysUntil = now.Add(relaysLinger)
-	}
-	wanted := p.node && !p.forbidden() && now.Before(p.relaysUntil)
+	wanted := p.node && !p.forbidden() && now.Before(p.detoursUntil)
 	p.remove(func(c *candidate) bool {
 		return c.relay != nil && (!wanted || !slices.Contains(e.hubs.relays, c.relay))
 	})
@@ -87,7 +100,7 @@ func (e *engine) updateRelays(now time.Time, p *peer) time.Time {
 			p.candidates = append(p.candidates, c)
 		}
 	}
-	return p.relaysUntil
+	return p.detoursUntil
 }
 
 // through returns the candidate for a relay, or nil.
@@ -103,18 +116,19 @@ func (p *peer) through(relay netip.Addr) *candidate {
 // routeByRelay takes the route of a relayed candidate from the direct path to its relay. Sizes on a relayed path leave out the relay's
 // header.
 func (c *candidate) routeByRelay(now time.Time) {
-	first := c.relay.direct()
+	first := c.relay.firstHop()
 	if first == nil {
 		c.setRoute(now, Route{}, fmt.Errorf("this host has no direct path to the relay %v", c.relay.address))
 		return
 	}
-	c.remote, c.toPort = first.remote, first.toPort
+	c.remote, c.toPort, c.tlsNode = first.remote, first.toPort, first.tlsNode
 	route := first.route
 	route.MTU = mtu.UnderlayMTU(first.path()) - header.RelayLen
 	c.setRoute(now, route, nil)
 }
 
-// relayedSize returns the size of a relayed message as its sender counts it. The two hops may have different IP headers.
+// relayedSize returns the size of a message that has come through a relay or by TLS, as its sender counts it. This host has not seen
+// the IP header that the sender has assumed.
 func relayedSize(stated, payload int) int {
 	if stated == payload+header.IPv6Len+header.UDPLen {
 		return stated
@@ -125,7 +139,7 @@ func relayedSize(stated, payload int) int {
 // whyRelayed explains why a peer has no direct path.
 func (h *localHost) whyRelayed(p *peer) string {
 	direct := func(state State) bool {
-		return slices.ContainsFunc(p.candidates, func(c *candidate) bool { return c.relay == nil && c.state() == state })
+		return slices.ContainsFunc(p.candidates, func(c *candidate) bool { return c.directUDP() && c.state() == state })
 	}
 	switch {
 	case direct(StateReachable):
@@ -147,6 +161,8 @@ func (h *localHost) whyChosen(p *peer) string {
 	switch c := p.chosen; {
 	case c == nil:
 		return ""
+	case c.passesTLS():
+		return h.whyTLS(p)
 	case c.relay != nil:
 		return h.whyRelayed(p)
 	case c.port != 0 && c.origin == OriginStated:

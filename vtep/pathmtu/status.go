@@ -17,7 +17,9 @@ func (p *peer) status(now time.Time) PeerStatus {
 	s.Tests = slices.Clone(p.tests)
 	for _, c := range p.candidates {
 		s.Heard = latest(s.Heard, c.heard)
-		s.Candidates = append(s.Candidates, c.status(now))
+		if c.origin != OriginTLS || !c.answered.IsZero() { // there may be no such connection
+			s.Candidates = append(s.Candidates, c.status(now))
+		}
 	}
 	return s
 }
@@ -100,6 +102,8 @@ func (c *candidate) lost(chosen *candidate) string {
 		return "it has only just answered"
 	case c.search.TooNarrow() && !chosen.search.TooNarrow():
 		return fmt.Sprintf("packets of %d bytes do not get through", c.search.min)
+	case c.passesTLS() && !chosen.passesTLS():
+		return "it takes a TLS connection, and a path over UDP answers"
 	case c.relay != nil && chosen.relay == nil:
 		return "it is a relay, and a direct path answers"
 	case c.origin == OriginObserved && chosen.origin == OriginStated:
