@@ -43,8 +43,8 @@ type limits struct {
 // defaultLimits leaves room for many nodes behind one NAT, because their handshakes take milliseconds.
 func defaultLimits() limits {
 	return limits{
-		handshakeTime:  10 * time.Second,
-		handshakeBytes: 32 << 10, // a node's handshake has about 3,000
+		handshakeTime:  30 * time.Second, // a full uplink may delay each segment by several seconds
+		handshakeBytes: 32 << 10,         // a node's handshake has about 3,000
 		handshakes:     128,
 		anonymous:      256,
 		perSource:      32,

@@ -8,8 +8,21 @@ import (
 	"time"
 )
 
-// dialTime limits Connect, even if its context has no deadline.
+// dialTime limits Connect on a fast line, even if its context has no deadline.
 const dialTime = 10 * time.Second
+
+type allowanceKey struct{}
+
+// WithAllowance returns a context for a slow line. It extends the timeouts that apply below its user, such as that of Connect.
+func WithAllowance(ctx context.Context, allowance time.Duration) context.Context {
+	return context.WithValue(ctx, allowanceKey{}, allowance)
+}
+
+// Allowance returns the value of WithAllowance, or 0.
+func Allowance(ctx context.Context) time.Duration {
+	allowance, _ := ctx.Value(allowanceKey{}).(time.Duration)
+	return allowance
+}
 
 func (n *Network) connect(ctx context.Context, address string, cfg *tls.Config, protocol string) (*tls.Conn, error) {
 	if cfg == nil {
@@ -18,7 +31,7 @@ func (n *Network) connect(ctx context.Context, address string, cfg *tls.Config, 
 	cfg = cfg.Clone()
 	cfg.MinVersion = tls.VersionTLS13
 	cfg.NextProtos = []string{protocol}
-	ctx, cancel := context.WithTimeout(ctx, dialTime)
+	ctx, cancel := context.WithTimeout(ctx, dialTime+Allowance(ctx))
 	defer cancel()
 	raw, err := n.DialTCP(ctx, address)
 	if err != nil {

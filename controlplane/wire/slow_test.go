@@ -39,7 +39,7 @@ type from struct {
 
 func (f from) RemoteAddr() net.Addr { return f.addr }
 
-// Clients that trickle one byte per second are disconnected after ten seconds, however many there are.
+// Clients that trickle one byte per second are disconnected after 30 seconds, however many there are.
 func TestSlowHandshakesEndInTime(t *testing.T) {
 	cfg := newCluster().node(manager).ServerTLS()
 	synctest.Test(t, func(t *testing.T) {
@@ -60,7 +60,7 @@ func TestSlowHandshakesEndInTime(t *testing.T) {
 					}
 					time.Sleep(time.Second)
 				}
-				if took := time.Since(start); took < 10*time.Second || took > 11*time.Second {
+				if took := time.Since(start); took < 30*time.Second || took > 31*time.Second {
 					t.Errorf("ended after %v", took)
 				}
 			})
