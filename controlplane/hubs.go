@@ -17,8 +17,10 @@ import (
 
 // openTunnel makes this member's calls to placeholder addresses go through the hubs.
 func (m *member) openTunnel() {
-	m.tunnel = tunnel.New(tunnel.Config{Self: m.self.ID, Connect: m.connectHub, Log: m.log})
-	m.peers.HasHubs = m.tunnel.HasHubs
+	m.tunnel = tunnel.New(tunnel.Config{
+		Self: m.self.ID, Connect: m.connectHub, InUse: m.node.dataPlane.inUse, Receive: m.node.dataPlane.receive, Log: m.log,
+	})
+	m.peers.HasHubs, m.peers.Line = m.tunnel.HasHubs, m.tunnel
 	m.peers.Network = m.peers.Network.WithPlaceholders(func(ctx context.Context, to netip.Addr) (net.Conn, error) {
 		return m.tunnel.Dial(ctx, to, tunnel.Control)
 	})

@@ -42,11 +42,12 @@ const (
 
 // Node is the control plane of one host. Outside a cluster it waits for Init or Join.
 type Node struct {
-	cfg      Config
-	log      *slog.Logger
-	replica  *replica.Replica
-	path     atomic.Int64 // see SetPathMTU
-	handlers registry
+	cfg       Config
+	log       *slog.Logger
+	replica   *replica.Replica
+	path      atomic.Int64 // see SetPathMTU
+	handlers  registry
+	dataPlane dataPlane
 
 	mu     sync.Mutex // serialises Init, Join and Leave
 	member atomic.Pointer[member]

@@ -16,6 +16,7 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/wire"
 	"github.com/overlayd/overlayd/internal/version/clusterversion"
 )
 
@@ -210,19 +211,19 @@ func Dialed(host string, limit time.Duration, dial Dialer) Target {
 			ctx, cancel = context.WithTimeout(ctx, limit)
 			defer cancel()
 		}
-		t := dial.transport()
+		t := dial.transport(wire.Allowance(ctx))
 		defer t.CloseIdleConnections()
 		return f(ctx, newConn(t, host))
 	}
 }
 
 // transport speaks HTTP/2 over the connections of dial.
-func (dial Dialer) transport() *http.Transport {
+func (dial Dialer) transport(allowance time.Duration) *http.Transport {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP2(true)
 	return &http.Transport{
 		Protocols:       protocols,
-		HTTP2:           &http.HTTP2Config{SendPingTimeout: PingAfter, PingTimeout: PingTimeout},
+		HTTP2:           &http.HTTP2Config{SendPingTimeout: PingAfter, PingTimeout: PingTimeout + allowance},
 		DialTLSContext:  func(ctx context.Context, _, _ string) (net.Conn, error) { return NetConn(dial(ctx)) },
 		IdleConnTimeout: time.Minute,
 	}

@@ -37,9 +37,16 @@ type Client struct {
 	Log       *slog.Logger
 	Transport func(Manager) *http.Transport // for simulations; nil = TLS over Network
 	Clocks    Clocks
+	Line      Line // nil = every line is fast, and this node never rests
 
 	mu         sync.Mutex
-	transports map[Manager]*http.Transport
+	transports map[Manager]keptTransport
+}
+
+// keptTransport has the connections to one manager.
+type keptTransport struct {
+	*http.Transport
+	allowance time.Duration // in the timeout of its pings
 }
 
 // Connect opens a connection to the first address at which the expected node answers.
@@ -91,6 +98,7 @@ func (c *Client) DialManager(ctx context.Context, m Manager, protocol string) (*
 // FindManager returns the first of some addresses at which a manager answers. It checks the role after the handshake,
 // because a worker at one of them, or this node itself, would log a failed handshake as a refused connection.
 func (c *Client) FindManager(ctx context.Context, addresses []string, limit time.Duration) (string, error) {
+	ctx, limit = c.Allow(ctx, "", limit)
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	type found struct {
@@ -129,19 +137,26 @@ func (c *Client) Reconnect() {
 	c.transports = nil
 }
 
-func (c *Client) transport(m Manager) *http.Transport {
+// transport returns the kept Transport for a manager. Its pings have a fixed timeout, so it is replaced when the allowance has changed much.
+func (c *Client) transport(m Manager, allowance time.Duration) *http.Transport {
 	if c.Transport != nil {
 		return c.Transport(m)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.transports == nil {
-		c.transports = map[Manager]*http.Transport{}
+		c.transports = map[Manager]keptTransport{}
 	}
-	if c.transports[m] == nil {
-		c.transports[m] = Dialer(func(ctx context.Context) (*tls.Conn, error) { return c.DialManager(ctx, m, ProtocolAPI) }).transport()
+	old, exists := c.transports[m]
+	if exists && (allowance-old.allowance).Abs() < PingTimeout {
+		return old.Transport
 	}
-	return c.transports[m]
+	if exists {
+		old.CloseIdleConnections()
+	}
+	dial := Dialer(func(ctx context.Context) (*tls.Conn, error) { return c.DialManager(ctx, m, ProtocolAPI) })
+	c.transports[m] = keptTransport{dial.transport(allowance), allowance}
+	return c.transports[m].Transport
 }
 
 // Node returns a Target for one manager or worker. The connection closes after the call.
@@ -155,17 +170,22 @@ func (c *Client) Directly(n *statev1.Node, limit time.Duration) Target {
 }
 
 func (c *Client) node(n *statev1.Node, limit time.Duration, addresses func(*statev1.Node) []string) Target {
-	return Dialed(n.Name, limit, func(ctx context.Context) (*tls.Conn, error) {
+	dial := func(ctx context.Context) (*tls.Conn, error) {
 		return c.Connect(ctx, identity.Expect{NodeID: n.Id}, addresses(n)...)
-	})
+	}
+	return func(ctx context.Context, f Func) error {
+		ctx, limit := c.Allow(ctx, n.Id, limit)
+		return Dialed(n.Name, limit, dial)(ctx, f)
+	}
 }
 
 // Manager returns a Target for one manager. The connection is reused.
 func (c *Client) Manager(m Manager, limit time.Duration) Target {
 	return func(ctx context.Context, f Func) error {
+		ctx, limit := c.Allow(ctx, m.ID, limit)
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
-		err := f(ctx, newConn(c.Clocks.Reader(m.Address, c.transport(m)), m.Address))
+		err := f(ctx, newConn(c.Clocks.Reader(m.Address, c.transport(m, wire.Allowance(ctx))), m.Address))
 		c.noteAnswer(m.ID, err)
 		if err != nil {
 			return fmt.Errorf("manager %s: %w", m.Address, err)

@@ -54,7 +54,8 @@ func (c *Client) Through(via *statev1.Node, limit time.Duration) Target {
 			if err != nil {
 				return err
 			}
-			return f(ctx, newConn(Dialer(func(context.Context) (*tls.Conn, error) { return conn, nil }).transport(), indirectHost))
+			dial := Dialer(func(context.Context) (*tls.Conn, error) { return conn, nil })
+			return f(ctx, newConn(dial.transport(wire.Allowance(ctx)), indirectHost))
 		})
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
-// A node may just be connecting to the hubs, so Dial tries again after dialAgain, for dialPatience.
+// A node may just be connecting to the hubs, so Dial tries again after dialAgain, until dialPatience after the first failure.
 const dialAgain, dialPatience = 100 * time.Millisecond, time.Second
 
 var (
@@ -23,7 +23,8 @@ var (
 // Dial opens a stream to the node with a placeholder. This node's own placeholder leads to a clone that has started earlier.
 func (t *Tunnel) Dial(ctx context.Context, to netip.Addr, service Service) (net.Conn, error) {
 	h := header{service: service, node: to, started: t.started}
-	for began := time.Now(); ; {
+	var failed time.Time // first
+	for {
 		t.mu.Lock()
 		hubs := t.hubs
 		t.mu.Unlock()
@@ -34,7 +35,10 @@ func (t *Tunnel) Dial(ctx context.Context, to netip.Addr, service Service) (net.
 		if err == nil {
 			return out, nil
 		}
-		if to == t.self || time.Since(began) > dialPatience || !loop.Sleep(ctx, dialAgain) {
+		if failed.IsZero() {
+			failed = time.Now()
+		}
+		if to == t.self || time.Since(failed) > dialPatience || !loop.Sleep(ctx, dialAgain) {
 			return nil, fmt.Errorf("no hub reaches the node: %w", err)
 		}
 	}
@@ -50,16 +54,22 @@ func (t *Tunnel) openThrough(ctx context.Context, hub string, h header) (*stream
 		return t.openToGuest(ctx, t.self, h)
 	}
 	t.mu.Lock()
-	s, running := t.links[hub], t.control != nil
+	l, running := t.links[placeholderOf(hub)], t.control != nil
 	t.mu.Unlock()
-	if s != nil {
-		return s.open(ctx, h)
+	if l != nil {
+		l.used.Notify()
+		// The other node's line may be slow, and only the hub knows. It refuses the stream when that node's time is up.
+		ctx, cancel := context.WithTimeout(ctx, connectTime)
+		defer cancel()
+		return l.open(ctx, h)
 	}
 	if running {
 		return nil, errNoLink
 	}
 	// A node looks for clones before it runs, and a clone never runs. This session takes no traffic away from the original.
-	s, err := t.connect(ctx, hub, ordinaryPace)
+	ctx, cancel := context.WithTimeout(ctx, connectTime)
+	defer cancel()
+	s, err := t.connect(ctx, hub)
 	if err != nil {
 		return nil, err
 	}

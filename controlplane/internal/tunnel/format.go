@@ -28,9 +28,11 @@ type Service byte
 
 // The values of Service.
 const (
-	packets Service = iota + 1 // both directions of a session's packets; a hub routes only to sessions that have this stream
-	Control                    // the control port
-	Gossip                     // the gossip port
+	packets   Service = iota + 1 // both directions of a session's packets; a hub routes only to sessions that have this stream
+	Control                      // the control port
+	Gossip                       // the gossip port
+	signals                      // from a node to its hub, since release 0.7.0: see signals.go
+	datagrams                    // both directions of a session's datagrams, since release 0.7.0
 )
 
 type header struct {
@@ -56,7 +58,7 @@ func readHeader(r io.Reader) (header, error) {
 		return header{}, err
 	}
 	h := header{service: Service(b[0]), node: parseNode(b[1:]), started: int64(binary.BigEndian.Uint64(b[9:]))}
-	if h.service < packets || h.service > Gossip {
+	if h.service < packets || h.service > datagrams {
 		return header{}, fmt.Errorf("the service %d is unknown", h.service)
 	}
 	return h, nil

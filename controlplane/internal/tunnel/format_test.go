@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"testing"
+	"time"
 )
 
 // FuzzFormats checks that whatever parses is written back as it was read.
@@ -12,12 +13,25 @@ func FuzzFormats(f *testing.F) {
 	f.Add(header{Gossip, node, -1}.bytes())
 	f.Add(packet{node, []byte("ping")}.append(nil))
 	f.Add(packet{node, make([]byte, maxPayload+1)}.append(nil))
+	f.Add(promise{true, time.Minute, time.Second}.bytes())
+	f.Add(probe{[]byte("ping"), []byte("ack")}.bytes())
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if h, err := readHeader(bytes.NewReader(b)); err == nil && (!bytes.HasPrefix(b, h.bytes()) || h.service == 0 || h.service > Gossip) {
+		if h, err := readHeader(bytes.NewReader(b)); err == nil && (!bytes.HasPrefix(b, h.bytes()) || h.service == 0 || h.service > datagrams) {
 			t.Errorf("%x gives the header %v", b, h)
 		}
 		if p, err := readPacket(bytes.NewReader(b)); err == nil && (!bytes.HasPrefix(b, p.append(nil)) || len(p.payload) > maxPayload) {
 			t.Errorf("%x gives the packet %v", b, p)
+		}
+		if p, ok := parsePromise(b); ok && (p.silence > maxSilence || p.roundTrip > maxRoundTrip) {
+			t.Errorf("%x gives the promise %v", b, p)
+		}
+		if p, ok := parseProbe(b); ok && !bytes.Equal(b, p.bytes()) {
+			t.Errorf("%x gives the probe %v", b, p)
+		}
+		q := newDatagramQueue()
+		_ = readDatagrams(bytes.NewReader(b), func(payload []byte) { _ = q.add(payload) })
+		if !bytes.HasPrefix(b, q.waiting) {
+			t.Errorf("%x gives the datagrams %x", b, q.waiting)
 		}
 	})
 }

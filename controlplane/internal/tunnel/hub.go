@@ -3,24 +3,62 @@ package tunnel
 import (
 	"context"
 	"crypto/tls"
+	"encoding/binary"
+	"fmt"
 	"io"
 	"net/netip"
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/yamux"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 )
 
-// maxGuests limits the sessions of one node at a hub. All but one are dead, or belong to clones.
-const maxGuests = 4
+const (
+	// maxGuests limits the sessions of one node at a hub. All but one are dead, or belong to clones.
+	maxGuests = 4
+	// unpromisedSilence ends the session of a node that has made no promise, such as one of release 0.6.0. Those ping at least every 5 s.
+	unpromisedSilence = 15 * time.Second
+)
 
 // guest is a session through which a hub reaches a node.
 type guest struct {
 	*session
-	started int64
+	node    netip.Addr // placeholder
+	started int64      // set before the guest is admitted
+	promise atomic.Pointer[promise]
+}
+
+// promised returns the node's last promise, or the zero value.
+func (g *guest) promised() promise {
+	if p := g.promise.Load(); p != nil {
+		return *p
+	}
+	return promise{}
+}
+
+// watch ends a silent session, and returns when the session has ended. A node that is late gets the time to connect a replacement.
+func (g *guest) watch() {
+	for {
+		limit := unpromisedSilence
+		if p := g.promise.Load(); p != nil {
+			limit = p.silence + connectTime
+		}
+		left := limit - g.silence()
+		if left <= 0 {
+			g.close()
+			return
+		}
+		select {
+		case <-time.After(left):
+		case <-g.mux.CloseChan():
+			return
+		}
+	}
 }
 
 func placeholderOf(id string) netip.Addr {
@@ -28,19 +66,34 @@ func placeholderOf(id string) netip.Addr {
 	return addr.Placeholder(number)
 }
 
+func numberOf(placeholder netip.Addr) uint64 {
+	return binary.BigEndian.Uint64(appendNode(nil, placeholder))
+}
+
+func idOf(placeholder netip.Addr) string { return fmt.Sprintf("%016x", numberOf(placeholder)) }
+
 // Serve acts as a hub for the node with an ID, until its connection or ctx ends. The caller has authenticated that node.
 func (t *Tunnel) Serve(ctx context.Context, conn *tls.Conn, id string) {
-	s, err := newSession(conn, hubPace, yamux.Server)
+	s, err := newSession(conn, yamux.Server)
 	if err != nil {
 		return
 	}
 	defer context.AfterFunc(ctx, s.close)()
-	from := placeholderOf(id)
+	g := &guest{session: s, node: placeholderOf(id)}
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	watching.Go(g.watch)
+	var hosted atomic.Bool
 	err = s.accept(func(in *stream, h header) {
-		in.remote = from
+		in.remote = g.node
 		switch {
-		case h.service == packets:
-			t.host(from, guest{s, h.started}, in)
+		case h.service == packets && !hosted.Swap(true):
+			g.started = h.started
+			t.host(g, in)
+		case h.service == signals:
+			t.takeSignals(g, in)
+		case h.service == datagrams:
+			t.hostDatagrams(g, in)
 		case h.node == t.self:
 			t.takeStream(ctx, in, h.service)
 		default:
@@ -51,23 +104,55 @@ func (t *Tunnel) Serve(ctx context.Context, conn *tls.Conn, id string) {
 }
 
 // host makes a node reachable through a session, and forwards its packets, until that session ends.
-func (t *Tunnel) host(node netip.Addr, g guest, over *stream) {
-	for _, old := range t.admit(node, g) {
+func (t *Tunnel) host(g *guest, over *stream) {
+	for _, old := range t.admit(g) {
 		old.close()
 	}
 	if over.confirm() {
-		g.exchangePackets(over, func(p packet) { t.forwardPacket(node, p) })
+		g.exchangePackets(over, func(p packet) { t.forwardPacket(g.node, p) })
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.guests[node] = slices.DeleteFunc(t.guests[node], func(other guest) bool { return other == g })
-	if len(t.guests[node]) == 0 {
-		delete(t.guests, node)
+	t.guests[g.node] = slices.DeleteFunc(t.guests[g.node], func(other *guest) bool { return other == g })
+	if len(t.guests[g.node]) == 0 {
+		delete(t.guests, g.node)
+	}
+}
+
+// takeSignals handles a node's signals until their stream ends.
+func (t *Tunnel) takeSignals(g *guest, over *stream) {
+	if !over.confirm() {
+		return
+	}
+	defer over.Close()
+	for {
+		signal, err := readPacket(over)
+		if err != nil {
+			return
+		}
+		if p, ok := parsePromise(signal.payload); ok {
+			g.promise.Store(&p)
+		} else if p, ok := parseProbe(signal.payload); ok {
+			t.forwardProbe(g, signal.node, p)
+		}
+	}
+}
+
+// hostDatagrams carries a node's datagrams until its session ends. A session has one such stream.
+func (t *Tunnel) hostDatagrams(g *guest, over *stream) {
+	q := newDatagramQueue()
+	if !g.datagrams.CompareAndSwap(nil, q) {
+		_ = over.Close() // its sender gets no answer
+		return
+	}
+	if over.confirm() {
+		g.exchangeDatagrams(over, q, t.receiverOf(g.node))
 	}
 }
 
 // admit adds a session of a node, and returns those that it replaces.
-func (t *Tunnel) admit(node netip.Addr, g guest) (replaced []guest) {
+func (t *Tunnel) admit(g *guest) (replaced []*guest) {
+	node := g.node
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for i, other := range t.guests[node] {
@@ -83,16 +168,16 @@ func (t *Tunnel) admit(node netip.Addr, g guest) (replaced []guest) {
 }
 
 // guest returns the newest session of a node, or nil.
-func (t *Tunnel) guest(node netip.Addr) *session {
-	return t.newestGuest(node, func(guest) bool { return true })
+func (t *Tunnel) guest(node netip.Addr) *guest {
+	return t.newestGuest(node, func(*guest) bool { return true })
 }
 
-func (t *Tunnel) newestGuest(node netip.Addr, fits func(guest) bool) *session {
+func (t *Tunnel) newestGuest(node netip.Addr, fits func(*guest) bool) *guest {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, g := range slices.Backward(t.guests[node]) {
 		if fits(g) {
-			return g.session
+			return g
 		}
 	}
 	return nil
@@ -109,10 +194,12 @@ func (t *Tunnel) forwardPacket(from netip.Addr, p packet) {
 // openToGuest opens a stream to the node of h, in the name of the node from. A node that calls itself is looking for a clone. It reaches
 // only one that has started earlier, so that all hubs agree on which of the two stands aside.
 func (t *Tunnel) openToGuest(ctx context.Context, from netip.Addr, h header) (*stream, error) {
-	s := t.newestGuest(h.node, func(g guest) bool { return h.node != from || g.started < h.started })
+	s := t.newestGuest(h.node, func(g *guest) bool { return h.node != from || g.started < h.started })
 	if s == nil {
 		return nil, errUnreached
 	}
+	ctx, cancel := context.WithTimeout(ctx, openTime+t.Allowance(h.node))
+	defer cancel()
 	out, err := s.open(ctx, header{service: h.service, node: from})
 	if err != nil {
 		return nil, err

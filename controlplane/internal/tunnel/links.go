@@ -2,6 +2,8 @@ package tunnel
 
 import (
 	"context"
+	"crypto/tls"
+	"maps"
 	"net"
 	"slices"
 	"sync"
@@ -9,19 +11,22 @@ import (
 
 	"github.com/hashicorp/yamux"
 
+	"github.com/overlayd/overlayd/controlplane/wire"
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
 const (
-	// connectTime limits one attempt to connect to a hub.
-	connectTime = 4 * time.Second
-	// The pause between two attempts grows from minRetry to maxRetry.
+	// connectTime limits one attempt to connect to a hub. TCP and TLS take two round trips, and a line may have a queue of several seconds.
+	connectTime = 30 * time.Second
+	// connectAgain is when a further attempt starts beside those that are under way. TCP would repeat a lost SYN ever later.
+	connectAgain = 4 * time.Second
+	// The pause after a failed attempt grows from minRetry to maxRetry.
 	minRetry, maxRetry = 100 * time.Millisecond, 2 * time.Second
 )
 
 // Run keeps a session to each hub until ctx ends. It passes streams for the control port to control, which owns them and may block.
 func (t *Tunnel) Run(ctx context.Context, control func(net.Conn)) {
-	type link struct {
+	type task struct {
 		hub   string
 		epoch int
 	}
@@ -29,10 +34,10 @@ func (t *Tunnel) Run(ctx context.Context, control func(net.Conn)) {
 	defer keeping.Wait()
 	t.setControl(control)
 	defer t.setControl(nil)
-	running := map[link]context.CancelFunc{}
+	running := map[task]context.CancelFunc{}
 	for more := true; more; more = loop.Wait(ctx, t.changed, loop.Idle) {
 		t.mu.Lock()
-		hubs, epoch, p := t.hubs, t.epoch, t.pace
+		hubs, epoch := t.hubs, t.epoch
 		t.mu.Unlock()
 		for l, stop := range running {
 			if l.epoch != epoch || !slices.Contains(hubs, l.hub) {
@@ -41,10 +46,10 @@ func (t *Tunnel) Run(ctx context.Context, control func(net.Conn)) {
 			}
 		}
 		for _, hub := range hubs {
-			if l := (link{hub, epoch}); hub != t.cfg.Self && running[l] == nil {
+			if l := (task{hub, epoch}); hub != t.cfg.Self && running[l] == nil {
 				ctx, stop := context.WithCancel(ctx)
 				running[l] = stop
-				keeping.Go(func() { t.keepLink(ctx, hub, p) })
+				keeping.Go(func() { t.keepLink(ctx, hub) })
 			}
 		}
 	}
@@ -56,58 +61,133 @@ func (t *Tunnel) setControl(control func(net.Conn)) {
 	t.control = control
 }
 
-// keepLink connects to a hub again and again, until ctx ends.
-func (t *Tunnel) keepLink(ctx context.Context, hub string, p pace) {
-	for backoff := (loop.Backoff{Min: minRetry, Max: maxRetry, Jitter: true}); ; {
+// keepLink keeps a link to a hub until ctx ends. A link that falls silent stays in use until its replacement answers, because the
+// replacement may need a better line than it does.
+func (t *Tunnel) keepLink(ctx context.Context, hub string) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	var current *link
+	backoff := loop.Backoff{Min: minRetry, Max: maxRetry, Jitter: true}
+	for ctx.Err() == nil {
 		began := time.Now()
-		err := t.runLink(ctx, hub, p)
-		t.cfg.Log.Debug("no connection to a hub", "hub", hub, "error", err)
-		if time.Since(began) > maxRetry { // the attempt itself was the pause
+		fresh, streams, err := t.replace(ctx, hub, current)
+		if err != nil {
+			t.cfg.Log.Debug("no connection to a hub", "hub", hub, "error", err)
+		}
+		if fresh != nil {
+			t.cfg.Log.Debug("connected to a hub", "hub", hub)
+			t.addLink(ctx, fresh)
+			running.Go(func() {
+				defer t.removeLink(fresh)
+				t.runLink(ctx, fresh, streams)
+			})
+			if current != nil {
+				current.close()
+			}
+			current = fresh
+		}
+		for current.works() && ctx.Err() == nil {
+			select {
+			case <-current.changed:
+			case <-current.mux.CloseChan():
+			case <-ctx.Done():
+			}
+		}
+		if time.Since(began) > maxRetry { // the attempt or the link was the pause
 			backoff.Reset()
 		}
-		if !loop.Sleep(ctx, backoff.Fail(time.Now())) {
-			return
+		loop.Sleep(ctx, backoff.Fail(time.Now()))
+		if err != nil {
+			t.restAfterFailure(ctx)
 		}
 	}
 }
 
-// runLink runs one session to a hub, and returns why it has ended.
-func (t *Tunnel) runLink(ctx context.Context, hub string, p pace) error {
-	s, err := t.connect(ctx, hub, p)
-	if err != nil {
-		return err
-	}
-	defer s.close()
-	defer context.AfterFunc(ctx, s.close)()
-	over, err := s.open(ctx, header{service: packets, node: t.self, started: t.started})
-	if err != nil {
-		return err
-	}
-	t.mu.Lock()
-	if ctx.Err() == nil { // otherwise its successor may be there already
-		t.links[hub] = s
-	}
-	t.mu.Unlock()
-	t.cfg.Log.Debug("connected to a hub", "hub", hub)
-
-	var accepting sync.WaitGroup
-	accepting.Go(func() { err = s.accept(func(in *stream, h header) { t.takeStream(ctx, in, h.service) }) })
-	s.exchangePackets(over, t.takePacket)
-	t.mu.Lock()
-	if t.links[hub] == s {
-		delete(t.links, hub)
-	}
-	t.mu.Unlock()
-	accepting.Wait()
-	return err
+// restAfterFailure keeps a node that rests on its other hubs from dialling a dead one all the time.
+func (t *Tunnel) restAfterFailure(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, idleGap)
+	defer cancel()
+	loop.Until(ctx, inUseGap, func() bool { return !t.Resting() })
 }
 
-func (t *Tunnel) connect(ctx context.Context, hub string, p pace) (*session, error) {
-	ctx, cancel := context.WithTimeout(ctx, connectTime)
-	defer cancel()
-	conn, err := t.cfg.Connect(ctx, hub)
-	if err != nil {
-		return nil, err
+// replace opens a link to a hub. It returns none if old, which may be nil, has recovered meanwhile.
+func (t *Tunnel) replace(ctx context.Context, hub string, old *link) (*link, linkStreams, error) {
+	if old.works() {
+		return nil, linkStreams{}, nil
 	}
-	return newSession(conn, p, yamux.Client)
+	s, err := t.connect(ctx, hub)
+	if err != nil {
+		return nil, linkStreams{}, err
+	}
+	if old.works() {
+		s.close()
+		return nil, linkStreams{}, nil
+	}
+	fresh, streams, err := t.greet(ctx, s, placeholderOf(hub))
+	if err != nil {
+		s.close()
+	}
+	return fresh, streams, err
+}
+
+// connect starts attempts until the first one has succeeded or failed.
+func (t *Tunnel) connect(ctx context.Context, hub string) (*session, error) {
+	type result struct {
+		conn *tls.Conn
+		err  error
+	}
+	var attempts sync.WaitGroup
+	defer attempts.Wait()
+	ctx, cancel := context.WithTimeout(wire.WithAllowance(ctx, connectTime), connectTime)
+	defer cancel()
+	results := make(chan result)
+	attempt := func() {
+		conn, err := t.cfg.Connect(ctx, hub)
+		select {
+		case results <- result{conn, err}:
+		case <-ctx.Done():
+			if err == nil {
+				_ = conn.NetConn().Close() // another one was first
+			}
+		}
+	}
+	for {
+		attempts.Go(attempt)
+		again := connectAgain + roundTrips*t.ownDelay()
+		if t.Resting() {
+			again = connectTime
+		}
+		select {
+		case r := <-results:
+			if r.err != nil {
+				return nil, r.err
+			}
+			return newSession(r.conn, yamux.Client)
+		case <-time.After(again):
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}
+
+func (t *Tunnel) addLink(ctx context.Context, l *link) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if ctx.Err() == nil { // otherwise its successor may be there already
+		t.links[l.hub] = l
+	}
+}
+
+func (t *Tunnel) removeLink(l *link) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.links[l.hub] == l {
+		delete(t.links, l.hub)
+	}
+}
+
+func (t *Tunnel) allLinks() []*link {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Collect(maps.Values(t.links))
 }

@@ -8,87 +8,115 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/yamux"
 	"golang.org/x/sync/semaphore"
+
+	"github.com/overlayd/overlayd/controlplane/wire"
 )
 
 const (
-	// maxStreams limits the streams that one session has opened. Each may buffer 256 KiB.
+	// maxStreams limits the streams that one session has opened.
 	maxStreams = 256
+	// window is what a stream may have in flight, in bytes. Datagrams reach about 100 Mbit/s with it at a round trip of 50 ms.
+	window = 1 << 20
+	// maxUnsent limits what waits in the kernel, in bytes. A ping or a call queues behind that, and behind one write of each other stream.
+	maxUnsent = 32 << 10
 	// maxQueued is how many packets wait for a session or for gossip. Further ones are dropped.
 	maxQueued = 256
-	// openTime limits the exchange of a stream's header and its answer.
+	// openTime limits the exchange of a stream's header and its answer on a fast line.
 	openTime = 5 * time.Second
 	// closeTime is how long a stream that one end has closed waits for the other.
 	closeTime = 30 * time.Second
-)
-
-// pace says how a session notices that it is dead. Any data counts as a sign of life, so a large transfer does not end it.
-type pace struct {
-	ping    time.Duration // 0 = the other end pings
-	silence time.Duration
-}
-
-var (
-	// A NAT may change its address or forget a connection without notice. The node must be back before gossip declares it dead.
-	natPace = pace{ping: time.Second, silence: 3 * time.Second}
-	// Other nodes may be a thousand, so they ask less of a hub.
-	ordinaryPace = pace{ping: 5 * time.Second, silence: 12 * time.Second}
-	hubPace      = pace{silence: 15 * time.Second}
+	// stallTime ends a session whose ping or write makes no progress. A replacement usually ends it far earlier.
+	stallTime = 2 * time.Minute
 )
 
 var errUnreached = errors.New("the node has no connection to the hub")
 
 // session is one connection between a node and a hub.
 type session struct {
-	mux   *yamux.Session
-	queue chan packet
+	mux       *yamux.Session
+	conn      *watchedConn
+	queue     chan packet
+	datagrams atomic.Pointer[datagramQueue] // nil until both ends have agreed to them
 }
 
 // newSession owns conn from now on. start is yamux.Client or yamux.Server.
-func newSession(conn *tls.Conn, p pace, start func(io.ReadWriteCloser, *yamux.Config) (*yamux.Session, error)) (*session, error) {
-	cfg := yamux.DefaultConfig()
-	cfg.LogOutput, cfg.StreamCloseTimeout = io.Discard, closeTime
-	cfg.EnableKeepAlive = p.ping > 0
-	if cfg.EnableKeepAlive {
-		cfg.KeepAliveInterval = p.ping
+func newSession(conn *tls.Conn, start func(io.ReadWriteCloser, *yamux.Config) (*yamux.Session, error)) (*session, error) {
+	if err := wire.TuneLasting(conn, maxUnsent); err != nil {
+		return nil, errors.Join(err, conn.Close())
 	}
-	mux, err := start(watchedConn{conn, p.silence}, cfg)
+	cfg := yamux.DefaultConfig()
+	cfg.LogOutput, cfg.EnableKeepAlive, cfg.MaxStreamWindowSize = io.Discard, false, window
+	cfg.StreamCloseTimeout, cfg.ConnectionWriteTimeout, cfg.StreamOpenTimeout = closeTime, stallTime, stallTime
+	watched := &watchedConn{Conn: conn, opened: time.Now()}
+	mux, err := start(watched, cfg)
 	if err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
-	return &session{mux: mux, queue: make(chan packet, maxQueued)}, nil
+	return &session{mux: mux, conn: watched, queue: make(chan packet, maxQueued)}, nil
 }
 
 func (s *session) close() { _ = s.mux.Close() } // never fails
 
-// watchedConn fails a read after a silence.
-type watchedConn struct {
-	*tls.Conn
-	silence time.Duration
+// silence returns how long ago data last arrived. Any data counts as a sign of life, so a large transfer does not end a session.
+func (s *session) silence() time.Duration {
+	return time.Since(s.conn.opened) - time.Duration(s.conn.heard.Load())
 }
 
-func (c watchedConn) Read(b []byte) (int, error) {
-	if err := c.SetReadDeadline(time.Now().Add(c.silence)); err != nil {
-		return 0, err
+// watchedConn records when data arrives.
+type watchedConn struct {
+	*tls.Conn
+	opened time.Time
+	heard  atomic.Int64 // as a duration since opened
+}
+
+func (c *watchedConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if n > 0 {
+		c.heard.Store(int64(time.Since(c.opened)))
 	}
-	return c.Conn.Read(b)
+	return n, err
 }
 
 // Close skips close_notify, which would block on a dead connection.
-func (c watchedConn) Close() error { return c.NetConn().Close() }
+func (c *watchedConn) Close() error { return c.NetConn().Close() }
 
 // open returns a stream that its final receiver has accepted.
 func (s *session) open(ctx context.Context, h header) (*stream, error) {
+	type result struct {
+		out *stream
+		err error
+	}
+	// yamux takes no context, and its calls block while the connection has stalled.
+	opened := make(chan result)
+	go func() { // ends with ctx and the stall
+		out, err := s.openBlocking(ctx, h)
+		select {
+		case opened <- result{out, err}:
+		case <-ctx.Done():
+			if err == nil {
+				_ = out.Close() // nobody waits for it
+			}
+		}
+	}()
+	select {
+	case r := <-opened:
+		return r.out, r.err
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+func (s *session) openBlocking(ctx context.Context, h header) (*stream, error) {
 	raw, err := s.mux.OpenStream()
 	if err != nil {
 		return nil, err
 	}
 	out := &stream{Stream: raw, remote: h.node}
-	ctx, cancel := context.WithTimeout(ctx, openTime)
-	defer cancel()
 	stop := context.AfterFunc(ctx, func() { _ = out.Close() })
 	_, err = out.Write(h.bytes())
 	if err == nil {
@@ -122,7 +150,7 @@ func (s *session) accept(handle func(*stream, header)) error {
 		}
 		handlers.Go(func() {
 			defer slots.Release(1)
-			_ = in.SetReadDeadline(time.Now().Add(openTime)) // never fails
+			_ = in.SetReadDeadline(time.Now().Add(connectTime)) // never fails
 			h, err := readHeader(in)
 			if err != nil {
 				_ = in.Close() // its sender gets no answer
@@ -149,27 +177,30 @@ func (s *session) exchangePackets(over *stream, receive func(packet)) {
 	var writing sync.WaitGroup
 	defer writing.Wait()
 	defer s.close()
-	writing.Go(func() {
-		defer s.close()
-		var buf []byte
-		for {
-			select {
-			case p := <-s.queue:
-				buf = p.append(buf[:0])
-				if _, err := over.Write(buf); err != nil {
-					return
-				}
-			case <-s.mux.CloseChan():
-				return
-			}
-		}
-	})
+	writing.Go(func() { s.writePackets(over, s.queue) })
 	for {
 		p, err := readPacket(over)
 		if err != nil {
 			return
 		}
 		receive(p)
+	}
+}
+
+// writePackets writes a queue to a stream. It ends with the session, and ends the session if the stream fails.
+func (s *session) writePackets(over *stream, queue <-chan packet) {
+	defer s.close()
+	var buf []byte
+	for {
+		select {
+		case p := <-queue:
+			buf = p.append(buf[:0])
+			if _, err := over.Write(buf); err != nil {
+				return
+			}
+		case <-s.mux.CloseChan():
+			return
+		}
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -21,6 +22,10 @@ type Config struct {
 	Self string // ID of this node
 	// Connect opens a connection to the hub with an ID, on which that hub calls Serve.
 	Connect func(ctx context.Context, hub string) (*tls.Conn, error)
+	// InUse reports whether this host has overlay traffic. It is called every second on a node behind NAT.
+	InUse func() bool
+	// Receive handles a datagram from the node with a numeric ID. It must not keep the payload.
+	Receive func(node uint64, payload []byte)
 	Log     *slog.Logger
 }
 
@@ -29,18 +34,20 @@ type Tunnel struct {
 	cfg     Config
 	self    netip.Addr // placeholder
 	started int64
-	changed loop.Signal // hubs, pace or epoch
+	settle  time.Duration // settleTime
+	changed loop.Signal   // hubs or epoch
 	copies  copies
 	packets chan *memberlist.Packet
 	streams chan net.Conn // for gossip
 
+	behindNAT atomic.Bool
+
 	mu      sync.Mutex
-	control func(net.Conn) // set while Run runs
-	hubs    []string       // IDs, perhaps with this node's
-	pace    pace
-	epoch   int                    // counts the reasons to replace all sessions
-	links   map[string]*session    // to the hubs, by ID
-	guests  map[netip.Addr][]guest // of the nodes for which this one is a hub, the newest last
+	control func(net.Conn)          // set while Run runs
+	hubs    []string                // IDs, perhaps with this node's
+	epoch   int                     // counts the reasons to replace all sessions
+	links   map[netip.Addr]*link    // by the placeholder of the hub
+	guests  map[netip.Addr][]*guest // of the nodes for which this one is a hub, the newest last
 }
 
 // New returns a Tunnel without hubs.
@@ -48,25 +55,19 @@ func New(cfg Config) *Tunnel {
 	return &Tunnel{
 		cfg: cfg, self: placeholderOf(cfg.Self), started: time.Now().UnixNano(), changed: loop.NewSignal(),
 		packets: make(chan *memberlist.Packet, maxQueued), streams: make(chan net.Conn),
-		links: map[string]*session{}, guests: map[netip.Addr][]guest{},
+		links: map[netip.Addr]*link{}, guests: map[netip.Addr][]*guest{}, settle: settleTime,
 	}
 }
 
 // SetHubs sets the IDs of the hubs, the preferred one first, and whether this node is behind NAT.
 func (t *Tunnel) SetHubs(hubs []string, behindNAT bool) {
-	p := ordinaryPace
-	if behindNAT {
-		p = natPace
-	}
+	t.behindNAT.Store(behindNAT)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if p == t.pace && slices.Equal(hubs, t.hubs) {
+	if slices.Equal(hubs, t.hubs) {
 		return
 	}
-	if p != t.pace {
-		t.epoch++
-	}
-	t.hubs, t.pace = hubs, p
+	t.hubs = hubs
 	t.changed.Notify()
 }
 
@@ -87,9 +88,26 @@ func (t *Tunnel) HasHubs() bool {
 
 // Connected reports whether a hub can reach this node.
 func (t *Tunnel) Connected() bool {
+	return slices.ContainsFunc(t.allLinks(), (*link).works)
+}
+
+// sessionWith returns the session to a hub or a guest with a placeholder, or nil.
+func (t *Tunnel) sessionWith(node netip.Addr) *session {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return len(t.links) > 0
+	if l := t.links[node]; l != nil {
+		return l.session
+	}
+	if all := t.guests[node]; len(all) > 0 {
+		return all[len(all)-1].session
+	}
+	return nil
+}
+
+// receiverOf returns the handler for the datagrams from the node with a placeholder.
+func (t *Tunnel) receiverOf(node netip.Addr) func([]byte) {
+	number := numberOf(node)
+	return func(payload []byte) { t.cfg.Receive(number, payload) }
 }
 
 // Send sends a gossip packet to the node with a placeholder, through all hubs. It never blocks, and may drop the packet.
@@ -131,7 +149,7 @@ func (t *Tunnel) takeStream(ctx context.Context, in *stream, service Service) {
 	t.mu.Lock()
 	control := t.control
 	t.mu.Unlock()
-	if service == packets || control == nil {
+	if isPort := service == Control || service == Gossip; !isPort || control == nil {
 		_ = in.Close() // its sender gets no answer
 		return
 	}

@@ -12,6 +12,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -38,10 +39,14 @@ type cluster struct {
 
 type node struct {
 	*Tunnel
-	stop func()
+	stop      func()
+	inUse     atomic.Bool
+	datagrams chan datagram
 
-	mu     sync.Mutex
-	source netip.Addr
+	mu      sync.Mutex
+	source  netip.Addr
+	refuses bool // new connections fail
+	dials   int
 }
 
 func id(n byte) string          { return fmt.Sprintf("%016x", n) }
@@ -80,17 +85,23 @@ func must(t *testing.T, err error) {
 
 // start runs a node whose control port writes the caller's address, and then echoes.
 func (c *cluster) start(number byte) *node {
-	n := &node{source: address(number)}
-	n.Tunnel = New(Config{Self: id(number), Log: slog.New(slog.DiscardHandler), Connect: func(ctx context.Context, hub string) (*tls.Conn, error) {
+	n := &node{source: address(number), datagrams: make(chan datagram, 4096)}
+	n.inUse.Store(true)
+	n.Tunnel = New(Config{Self: id(number), Log: slog.New(slog.DiscardHandler), InUse: n.inUse.Load, Receive: n.receive, Connect: func(ctx context.Context, hub string) (*tls.Conn, error) {
 		n.mu.Lock()
-		source := n.source
+		source, refuses := n.source, n.refuses
+		n.dials++
 		n.mu.Unlock()
+		if refuses {
+			return nil, io.ErrUnexpectedEOF
+		}
 		raw, err := c.network.DialFrom(ctx, source, netip.AddrPortFrom(address(placeholderOf(hub).As16()[15]), 1).String())
 		if err != nil {
 			return nil, err
 		}
 		return tls.Client(raw, c.creds.ClientTLS(identity.Expect{})), nil
 	}})
+	n.settle = 0
 	n.SetHubs(c.hubs, true)
 	listener, err := c.network.Listen(netip.AddrPortFrom(address(number), 1))
 	must(c.t, err)
@@ -205,20 +216,21 @@ func TestNewPublicAddress(t *testing.T) {
 
 func TestANewSessionReplacesOthers(t *testing.T) {
 	hub, node := New(Config{Self: id(1)}), placeholderOf(id(10))
+	var all []*guest
 	for started := range int64(maxGuests) { // clones, or earlier daemons
-		if replaced := hub.admit(node, guest{started: started}); len(replaced) > 0 {
+		all = append(all, &guest{node: node, started: started})
+		if replaced := hub.admit(all[started]); len(replaced) > 0 {
 			t.Errorf("the session of daemon %d replaces %v", started, replaced)
 		}
 	}
-	oldest, own := guest{started: 0}, guest{started: 2}
-	if replaced := hub.admit(node, own); !slices.Equal(replaced, []guest{oldest, own}) {
+	if replaced := hub.admit(&guest{node: node, started: 2}); !slices.Equal(replaced, []*guest{all[0], all[2]}) {
 		t.Errorf("a second session of one daemon replaces %v, want the oldest and that daemon's", replaced)
 	}
 }
 
 func TestSendNeverBlocks(t *testing.T) {
 	tunnel, stalled := New(Config{Self: id(1)}), &session{queue: make(chan packet, maxQueued)}
-	tunnel.links[id(2)] = stalled
+	tunnel.links[placeholderOf(id(2))] = &link{session: stalled}
 	for i := range 2 * maxQueued {
 		tunnel.Send(placeholderOf(id(3)), []byte("ping"))
 		tunnel.takePacket(packet{placeholderOf(id(3)), fmt.Append(nil, i)})
@@ -234,4 +246,32 @@ func TestNoHubsNoSessions(t *testing.T) {
 	c.until("the session", a.Connected)
 	a.SetHubs(nil, true)
 	c.until("the session to end", func() bool { return !a.Connected() && hubs[0].guest(a.self) == nil })
+}
+
+// A full uplink may pass nothing for a while, and no new connection either.
+func TestASilentSessionStaysUntilItIsReplaced(t *testing.T) {
+	c, hubs := newCluster(t, 1)
+	a := c.start(10)
+	c.until("a call", func() bool { return calls(hubs[0], a) })
+	old := hubs[0].guest(a.self)
+	a.mu.Lock()
+	a.refuses, a.dials = true, 0
+	a.mu.Unlock()
+	c.network.Partition(map[netip.Addr]int{address(10): 1})
+	c.until("attempts to replace the session", func() bool {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		return a.dials > 1
+	})
+	if a.Connected() || a.Passive() {
+		t.Error("a node relies on a silent session")
+	}
+	c.network.Partition(nil)
+	c.until("a call", func() bool { return calls(hubs[0], a) })
+	if hubs[0].guest(a.self) != old {
+		t.Error("the session has ended")
+	}
+	c.until("the timeouts of both ends to follow the round trip", func() bool {
+		return a.Allowance(hubs[0].self) > roundTrips*time.Second && hubs[0].Allowance(a.self) > roundTrips*time.Second && a.Passive()
+	})
 }
