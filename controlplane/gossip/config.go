@@ -74,6 +74,8 @@ type Config struct {
 	Transport memberlist.Transport
 	// Tunnel reaches the members whose address is a placeholder. It may be nil.
 	Tunnel Tunnel
+	// Hubs spares the members behind NAT most of the periodic traffic. It may be nil.
+	Hubs Hubs
 }
 
 // Timing has the intervals of the protocol, which should be the same on all nodes. Zero values are the defaults.

@@ -45,6 +45,8 @@
 //	udp, tcp   one each per address in Config.Bind                 New to Close
 //	events     calls Config.Events                                 Run
 //	rejoin     joins missing managers, expires dead nodes          Run
+//	guests     announces digests to the nodes behind NAT           Run, with Config.Hubs
+//	revive     joins those of them that gossip takes for gone      Run, with Config.Hubs
 //	join       one per address, at most 8 at a time                Join
 //	attempt    dials one address of a node that has several        at most 5 s, or until Close
 //
@@ -55,7 +57,7 @@
 //
 // In an idle cluster, memberlist's gossip loop is parked in GetBroadcasts, and its probes are aligned to multiples of
 // Timing.Probe: see calm.go. An overloaded member of a large cluster slows both, and raises fewer suspicions: see pace.go and
-// excuse.go.
+// excuse.go. The hubs stand in for members behind NAT: see hubs.go.
 //
 // memberlist marks a node suspect when a probe fails, and dead after a further Timing.Suspicion of silence. It forgets
 // the node 30 s later. Two partitions that have forgotten each other never merge by themselves, so rejoin reconnects

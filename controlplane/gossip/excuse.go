@@ -1,7 +1,6 @@
 package gossip
 
 import (
-	"encoding/binary"
 	"sync"
 	"time"
 )
@@ -54,13 +53,11 @@ func (e *excuser) takeExcused() bool {
 
 // excuseProbe returns the acknowledgement that replaces a part, if that is an indirect ping for an excused probe.
 func (g *Gossip) excuseProbe(part []byte) (ack []byte) {
-	probe, isIndirect := indirectPingOf(part)
+	probe, _, isIndirect := pingOf(part, partIndirectPing)
 	if now := time.Now(); !isIndirect || !g.excuser.excuses(now, probe, g.pacer.factor(now) > 1) {
 		return nil
 	}
-	const mapOfOne, shortString, uint32Follows = 0x81, 0xa0, 0xce // MessagePack
-	ack = append([]byte{partAck, mapOfOne, shortString | byte(len(sequenceKey))}, sequenceKey...)
-	return binary.BigEndian.AppendUint32(append(ack, uint32Follows), probe)
+	return ackOf(probe, nil)
 }
 
 // skipTCPPing is called by memberlist's probe loop after the indirect pings.

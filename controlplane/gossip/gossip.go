@@ -104,6 +104,7 @@ func New(cfg Config) (*Gossip, error) {
 		inner: inner, tunnel: cfg.Tunnel, cluster: g.cluster, keys: &g.keys, room: g.room,
 		sent: g.sent, got: g.got, afterRound: g.afterRoundPacket, excuse: g.excuseProbe,
 		beacon: cfg.Beacon, count: &g.count, routes: routes{all: cfg.Addresses},
+		ackPayload: delegate{g}.AckPayload, standIn: standIn{hubs: cfg.Hubs},
 	}
 	t.start()
 	g.list, err = memberlist.Create(g.memberlistConfig(t))
@@ -251,6 +252,10 @@ func (g *Gossip) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { g.reportEvents(ctx) })
 	wg.Go(func() { g.rejoin(ctx) })
+	if g.cfg.Hubs != nil {
+		wg.Go(func() { g.announceToGuests(ctx) })
+		wg.Go(func() { g.reviveGuests(ctx) })
+	}
 	wg.Wait()
 	return nil
 }

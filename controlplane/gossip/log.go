@@ -37,7 +37,8 @@ const unencrypted = "Binding to public address without encryption"
 func (b *bridge) Write(line []byte) (int, error) {
 	level, text := parseLine(string(line))
 	ctx := context.Background()
-	if !b.log.Enabled(ctx, level) || strings.Contains(text, unencrypted) {
+	isIntended := strings.Contains(text, unencrypted) || strings.Contains(text, errNotDue.Error())
+	if !b.log.Enabled(ctx, level) || isIntended {
 		return len(line), nil
 	}
 	ok, suppressed := b.allow()

@@ -266,6 +266,14 @@ func (m *members) each(f func(id string, state Kind)) {
 	}
 }
 
+// isPresent reports whether a node is alive or suspect.
+func (m *members) isPresent(id string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	n := m.nodes[id]
+	return n != nil && in(n.state) == 1
+}
+
 // counts returns how many are members, and how many of these are suspect.
 func (m *members) counts() (present, suspect int) {
 	m.mu.Lock()

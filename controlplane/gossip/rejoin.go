@@ -58,7 +58,7 @@ func (g *Gossip) rejoin(ctx context.Context) {
 				left--
 				targets = append(targets, g.members.random()...)
 			}
-			g.exchange(ctx, targets)
+			g.exchange(ctx, targets, slog.LevelWarn)
 			g.missingManagers(&m)
 			next.Reset(g.cfg.RejoinAfter())
 		case <-ctx.Done():
@@ -67,8 +67,8 @@ func (g *Gossip) rejoin(ctx context.Context) {
 	}
 }
 
-// exchange runs a push/pull with the nodes at addrs. It returns early when ctx ends.
-func (g *Gossip) exchange(ctx context.Context, addrs []netip.AddrPort) {
+// exchange runs a push/pull with the nodes at addrs, and logs a failure at a level. It returns early when ctx ends.
+func (g *Gossip) exchange(ctx context.Context, addrs []netip.AddrPort, failure slog.Level) {
 	if len(addrs) == 0 {
 		return
 	}
@@ -78,7 +78,7 @@ func (g *Gossip) exchange(ctx context.Context, addrs []netip.AddrPort) {
 		reached, err := g.Join(addrs)
 		level, attrs := slog.LevelDebug, []slog.Attr{slog.Any("addresses", addrs), slog.Int("reached", reached)}
 		if err != nil {
-			level, attrs = slog.LevelWarn, append(attrs, slog.Any("error", err))
+			level, attrs = failure, append(attrs, slog.Any("error", err))
 		}
 		if !g.closed.Load() {
 			g.cfg.Log.LogAttrs(ctx, level, "gossip: exchanged membership", attrs...)

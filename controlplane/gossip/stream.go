@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"time"
 )
 
 // Each direction of a stream is a preamble followed by records:
@@ -35,8 +36,9 @@ type stream struct {
 	t    *transport
 	done func() // releases the transport's accounting; idempotent
 
-	dialled bool
-	ring    *keyring
+	dialled   bool
+	allowance time.Duration // see SetDeadline
+	ring      *keyring
 
 	// Read state.
 	peer   [preambleLen]byte
@@ -54,6 +56,14 @@ type stream struct {
 
 func newStream(c net.Conn, t *transport, dialled bool) *stream {
 	return &stream{Conn: c, t: t, done: func() {}, dialled: dialled, ring: t.keys.Load()}
+}
+
+// SetDeadline adds the time that a slow line needs to memberlist's fixed timeouts.
+func (s *stream) SetDeadline(t time.Time) error {
+	if !t.IsZero() {
+		t = t.Add(s.allowance)
+	}
+	return s.Conn.SetDeadline(t)
 }
 
 // Read returns decrypted bytes. Errors are sticky.

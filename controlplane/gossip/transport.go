@@ -18,6 +18,7 @@ import (
 const (
 	maxIncoming  = 128 // concurrent incoming streams
 	maxPerSource = 16  // concurrent incoming streams per source address
+	maxOwnAcks   = 8   // memberlist has one probe of its own under way
 )
 
 var errClosed = errors.New("gossip is closed")
@@ -34,10 +35,13 @@ type transport struct {
 	afterRound func()                               // follows each packet of a gossip round, and may block; may be nil
 	excuse     func(part []byte) (ack []byte)       // may answer an outgoing part in place of its receiver; may be nil
 	beacon     func(nodeID string, from netip.Addr) // may be nil
+	ackPayload func() []byte
 	count      *counters
+	standIn    standIn
 	routes     routes
 
 	packets chan *memberlist.Packet
+	acks    chan []byte // made here, for this node's own probes
 	streams chan net.Conn
 	ctx     context.Context // ends with Shutdown
 	cancel  context.CancelFunc
@@ -54,6 +58,7 @@ var _ memberlist.NodeAwareTransport = (*transport)(nil)
 
 func (t *transport) start() {
 	t.packets = make(chan *memberlist.Packet)
+	t.acks = make(chan []byte, maxOwnAcks)
 	t.streams = make(chan net.Conn)
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.conns = map[*stream]struct{}{}
@@ -94,11 +99,20 @@ func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 	}
 	if len(ps) > 0 && t.excuse != nil {
 		if ack := t.excuse(ps[0]); ack != nil {
-			t.pass(&memberlist.Packet{Buf: ack, From: &net.UDPAddr{}, Timestamp: time.Now()})
+			t.acknowledge(ack)
 			ps = ps[1:]
 		}
 	}
 	var errs []error
+	if len(ps) > 0 {
+		diverted, err := t.divertPing(ps[0], a)
+		if diverted {
+			ps = ps[1:]
+		}
+		if err != nil {
+			errs = append(errs, err)
+		}
+	}
 	ring, room, to := t.keys.Load(), t.room(), t.routes.to(a)
 	for _, plain := range join(ps, room) {
 		if len(plain) > room {
@@ -146,6 +160,8 @@ func (t *transport) takePackets() {
 			t.takePacket(p)
 		case p := <-t.inner.PacketCh():
 			t.takePacket(p)
+		case ack := <-t.acks:
+			t.pass(&memberlist.Packet{Buf: ack, From: &net.UDPAddr{}, Timestamp: time.Now()})
 		case <-t.ctx.Done():
 			return
 		}
@@ -173,8 +189,18 @@ func (t *transport) takePacket(p *memberlist.Packet) {
 	t.count.bytesReceived.Add(uint64(len(p.Buf)))
 	for _, part := range ps {
 		t.got(part)
+		t.standIn.noteRequest(time.Now(), part)
 	}
 	t.pass(&memberlist.Packet{Buf: plain, From: p.From, Timestamp: p.Timestamp})
+}
+
+// acknowledge hands memberlist an acknowledgement that no other node has sent. It does not block, because the goroutine that would read
+// it sends pings too.
+func (t *transport) acknowledge(ack []byte) {
+	select {
+	case t.acks <- ack:
+	default:
+	}
 }
 
 // pass hands a packet to memberlist.
@@ -192,11 +218,16 @@ func (t *transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, e
 
 // DialAddressTimeout implements memberlist.NodeAwareTransport.
 func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
-	c, err := t.routes.dial(a, timeout, t.dial)
+	if t.standIn.skipsStream(time.Now(), a) {
+		return nil, errNotDue
+	}
+	allowance := t.standIn.allowance(parse(a.Addr).Addr())
+	c, err := t.routes.dial(a, timeout+allowance, t.dial)
 	if err != nil {
 		return nil, err
 	}
 	s := newStream(c, t, true)
+	s.allowance = allowance
 	if !t.hold(s, netip.Addr{}) {
 		return nil, errors.Join(errClosed, c.Close())
 	}
@@ -220,8 +251,9 @@ func (t *transport) takeStreams() {
 }
 
 func (t *transport) takeStream(c net.Conn) {
-	s := newStream(c, t, false)
-	if !t.hold(s, parse(c.RemoteAddr().String()).Addr()) {
+	s, source := newStream(c, t, false), parse(c.RemoteAddr().String()).Addr()
+	s.allowance = t.standIn.allowance(source)
+	if !t.hold(s, source) {
 		t.count.rejectedBusy.Add(1)
 		_ = c.Close() // no data was exchanged
 		return

@@ -151,19 +151,33 @@ func parseNotice(part []byte) (n notice, ok bool) {
 // sequenceKey is the field that links a ping to its acknowledgement.
 const sequenceKey = "SeqNo"
 
-// indirectPingOf returns the sequence number of a request for an indirect ping. It returns false for other parts.
-func indirectPingOf(part []byte) (probe uint32, ok bool) {
-	if len(part) == 0 || part[0] != partIndirectPing {
-		return 0, false
+// pingOf returns the sequence number and the target of a part of a kind: partPing or partIndirectPing. It returns false for other parts.
+func pingOf(part []byte, kind byte) (probe uint32, node string, ok bool) {
+	if len(part) == 0 || part[0] != kind {
+		return 0, "", false
 	}
 	r := reader{b: part[1:]}
 	for range r.mapLen() {
-		if r.str() == sequenceKey {
-			return uint32(r.uint()), !r.bad
+		switch r.str() {
+		case sequenceKey:
+			probe, ok = uint32(r.uint()), true
+		case "Node":
+			node = r.str()
+		default:
+			r.skip()
 		}
-		r.skip()
 	}
-	return 0, false
+	return probe, node, ok && !r.bad
+}
+
+// ackOf returns the part that acknowledges a probe. The payload has at most 255 bytes.
+func ackOf(probe uint32, payload []byte) []byte {
+	const mapOfTwo, shortString, uint32Follows, binaryFollows = 0x82, 0xa0, 0xce, 0xc4 // MessagePack
+	const payloadKey = "Payload"
+	ack := append([]byte{partAck, mapOfTwo, shortString | byte(len(sequenceKey))}, sequenceKey...)
+	ack = binary.BigEndian.AppendUint32(append(ack, uint32Follows), probe)
+	ack = append(append(ack, shortString|byte(len(payloadKey))), payloadKey...)
+	return append(append(ack, binaryFollows, byte(len(payload))), payload...)
 }
 
 // reader decodes a subset of MessagePack (https://github.com/msgpack/msgpack/blob/master/spec.md): flat maps of numbers

@@ -86,7 +86,8 @@ func FuzzPacket(f *testing.F) {
 		for _, p := range parts(b) {
 			total += len(p)
 			packetPart(p)
-			indirectPingOf(p)
+			pingOf(p, partIndirectPing)
+			pingOf(p, partPing)
 			m.sent(p)
 			m.received(p)
 		}
