@@ -66,12 +66,16 @@ func (c *credentials) wait() {
 
 // keysLoop keeps the gossip keys and the addresses of the managers up to date.
 func (c *credentials) keysLoop(ctx context.Context) {
-	loop.Run(ctx, c.keysDue, func() time.Duration {
+	for {
+		resting := peer.RestingPoll // the leader calls each node at each step of a rotation
 		if err := c.fetchKeys(ctx); err != nil && ctx.Err() == nil {
 			c.peers.Log.Debug("cannot fetch new gossip keys", "error", err)
+			resting = 0
 		}
-		return loop.Jitter(keysEvery)
-	})
+		if ctx.Err() != nil || !c.peers.AwaitPoll(ctx, c.keysDue, loop.Jitter(keysEvery), resting) {
+			return
+		}
+	}
 }
 
 func (c *credentials) fetchKeys(ctx context.Context) (err error) {

@@ -80,7 +80,7 @@ var table = []metric{
 	ofCluster("cluster_copy_index", "Index of the last change applied to this node's replica of the cluster state.",
 		func(h *controlplane.Health) float64 { return float64(h.Index) }),
 	ofCluster("cluster_copy_confirmed_timestamp_seconds", "When this node's replica was last confirmed to be up to date, "+
-		"normally every minute; 0 = not since the daemon started.",
+		"normally every minute, or every 9 minutes on an idle node behind NAT; 0 = not since the daemon started.",
 		func(h *controlplane.Health) float64 {
 			if h.Confirmed.IsZero() {
 				return 0

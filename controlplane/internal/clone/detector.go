@@ -137,6 +137,7 @@ func (d *Detector) Check(ctx context.Context) error {
 func (d *Detector) Run(ctx context.Context) error {
 	for known := d.reachedAt(); ; {
 		var again <-chan time.Time
+		checked := time.Now()
 		if len(d.elsewhere()) > 0 {
 			again = time.After(askAgain)
 		}
@@ -146,7 +147,7 @@ func (d *Detector) Run(ctx context.Context) error {
 				now := d.reachedAt()
 				due, known = !slices.Equal(known, now) || d.Refusal() != nil, now
 			case <-again:
-				due = true
+				due, again = !d.peers.PutsOff(checked, peer.RestingPoll), time.After(askAgain)
 			case <-ctx.Done():
 				return nil
 			}

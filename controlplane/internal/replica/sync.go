@@ -21,6 +21,8 @@ import (
 const (
 	// syncEvery is how often a worker asks a manager whether it has missed a change.
 	syncEvery = 30 * time.Second
+	// restingSync is that time for a resting node. The packaged alert takes a replica for stale after 10 minutes.
+	restingSync = 8 * time.Minute
 	// syncPause is the minimum time between two sync requests.
 	syncPause = 100 * time.Millisecond
 	// askEvery and maxAsks are the rate and the burst of RequestLimited.
@@ -64,7 +66,7 @@ func (s *Syncer) Confirmed() time.Time { return *s.confirmed.Load() }
 // Follow keeps the replica up to date by asking the managers, until ctx ends. It passes the result of each attempt to
 // synced. A manager asks only while it knows no leader, and otherwise relies on Raft.
 func (s *Syncer) Follow(ctx context.Context, synced func(context.Context, error)) {
-	for ctx.Err() == nil && loop.Wait(ctx, s.behind, loop.Jitter(syncEvery)) {
+	for resting := restingSync; ctx.Err() == nil && s.peers.AwaitPoll(ctx, s.behind, loop.Jitter(syncEvery), resting); {
 		if store, leader := s.Raft.Agreed(); leader != "" {
 			s.align(ctx, store)
 			s.confirmed.Store(new(time.Now()))
@@ -72,8 +74,10 @@ func (s *Syncer) Follow(ctx context.Context, synced func(context.Context, error)
 		}
 		err := s.sync(ctx)
 		if err == nil {
+			resting = restingSync
 			s.confirmed.Store(new(time.Now()))
 		} else if ctx.Err() == nil {
+			resting = 0 // a failed request is not put off
 			s.log.Debug("cannot ask the managers for changes", "error", err)
 			s.gap.want(s.tables.Index()+1, "")
 		}

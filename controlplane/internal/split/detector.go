@@ -96,7 +96,7 @@ func (d *Detector) Split() bool { return d.manager.Health.Text(twoLeaders, "") !
 // Run checks periodically until ctx ends.
 func (d *Detector) Run(ctx context.Context) {
 	var worker follower
-	for loop.Sleep(ctx, loop.Jitter(checkEvery)) {
+	for d.peers.AwaitPoll(ctx, nil, loop.Jitter(checkEvery), d.restingPoll()) {
 		own := new(report)
 		if s := d.manager.Working(); s != nil {
 			d.update(ctx, s)
@@ -107,6 +107,14 @@ func (d *Detector) Run(ctx context.Context) {
 		}
 		d.report.Store(own)
 	}
+}
+
+// restingPoll does not put off a check that may end the finding.
+func (d *Detector) restingPoll() time.Duration {
+	if d.Split() {
+		return 0
+	}
+	return peer.RestingPoll
 }
 
 func (d *Detector) set(problem string) { d.manager.Health.SetText(twoLeaders, "", problem) }
