@@ -107,7 +107,7 @@ func (l *lifecycle) admit(c *Network, at string, others []*network) error {
 			return &ConfigError{"device", fmt.Errorf("%v is already used by network %s: choose another", c.Device, o.cfg.Name)}
 		}
 	}
-	if err := c.validate(at, l.paths.configured, l.peers.Nodes()); err != nil || !c.Sealed {
+	if err := c.validate(at, l.paths.configured, l.paths.nodes()); err != nil || !c.Sealed {
 		return err
 	}
 	if err := seal.Check(); err != nil {

@@ -138,7 +138,7 @@ func (t *tableWriter) checkMapping(n *network, m *addr.Mapping) error {
 	if err := unicast(m.VTEP); err != nil {
 		return &ConfigError{"vtep", err}
 	}
-	if t.sockets.has(m.VTEP) {
+	if t.paths.isOwn(m.VTEP) {
 		return &ConfigError{"vtep", fmt.Errorf("%v is this host's own address: attach the container here", m.VTEP)}
 	}
 	return nil

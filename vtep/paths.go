@@ -88,22 +88,28 @@ func localAddresses(configured []netip.Addr, derive func() ([]netip.Addr, error)
 
 // checkPeers validates the new peers of a network.
 func (p *paths) checkPeers(peers []netip.Addr) error {
-	if err := validatePeers("", peers, p.configured, p.peers.Nodes()); err != nil {
+	if err := validatePeers("", peers, p.configured, p.nodes()); err != nil {
 		return err
 	}
 	for i, peer := range peers {
-		if p.sockets.has(peer) {
+		if p.isOwn(peer) {
 			return &ConfigError{fmt.Sprintf("peers[%d]", i), fmt.Errorf("%v is this host's own address: list remote hosts only", peer)}
 		}
 	}
 	return nil
 }
 
+// isOwn reports whether the name of a peer would stand for this host.
+func (p *paths) isOwn(name netip.Addr) bool { return p.sockets.has(name) && !p.peers.AtOtherSite(name) }
+
+// nodes returns what validatePeers has to know of the cluster.
+func (p *paths) nodes() knownNodes { return knownNodes{p.peers.Nodes(), p.peers.BehindNAT()} }
+
 func (p *paths) checkNode(n *Node) error {
 	if err := unicast(n.Address); err != nil {
 		return &ConfigError{"address", err}
 	}
-	if p.sockets.has(n.Address) {
+	if p.sockets.has(n.Address) && !p.peers.BehindNAT() {
 		return &ConfigError{"address", fmt.Errorf("%v is this host's own address: list remote hosts only", n.Address)}
 	}
 	if len(n.Candidates) > MaxCandidates {

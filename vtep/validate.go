@@ -37,7 +37,7 @@ func (c *Config) validate() error {
 		if !n.Sandbox {
 			err = cmp.Or(err, unique(at+"device", n.Device, i, devices))
 		}
-		err = cmp.Or(err, n.validate(at, c.Underlay.Addresses, nil))
+		err = cmp.Or(err, n.validate(at, c.Underlay.Addresses, knownNodes{}))
 		if err != nil {
 			return err
 		}
@@ -70,7 +70,7 @@ func unique[T comparable](field string, v T, i int, seen map[T]int) error {
 
 // validate checks one network in isolation. at is the prefix of its fields in errors. local holds the configured
 // underlay addresses, and nodes the configured remote hosts.
-func (n *Network) validate(at string, local []netip.Addr, nodes map[netip.Addr]Node) error {
+func (n *Network) validate(at string, local []netip.Addr, nodes knownNodes) error {
 	if _, err := addr.NewVNI(uint64(n.VNI)); err != nil {
 		return &ConfigError{at + "vni", err}
 	}
@@ -151,7 +151,7 @@ func (n *Network) setDefaults() {
 	n.Peers, n.Addresses, n.Gateways = slices.Clone(n.Peers), slices.Clone(n.Addresses), slices.Clone(n.Gateways)
 }
 
-func validatePeers(at string, peers, local []netip.Addr, nodes map[netip.Addr]Node) error {
+func validatePeers(at string, peers, local []netip.Addr, nodes knownNodes) error {
 	seen := map[netip.Addr]bool{}
 	for j, p := range peers {
 		field := fmt.Sprintf("%speers[%d]", at, j)
@@ -161,10 +161,12 @@ func validatePeers(at string, peers, local []netip.Addr, nodes map[netip.Addr]No
 		meets := func(a netip.Addr) bool {
 			return slices.ContainsFunc(local, func(l netip.Addr) bool { return mtu.FamilyOf(l) == mtu.FamilyOf(a) })
 		}
+		node, isNode := nodes.byName[p]
 		switch {
 		case seen[p]:
 			return &ConfigError{field, fmt.Errorf("%v is listed twice: remove one", p)}
-		case len(local) > 0 && !addr.IsPlaceholder(p) && !meets(p) && !slices.ContainsFunc(nodes[p].Candidates, meets):
+		case isNode && nodes.behindNAT: // its address only names it, and a relay may lead there
+		case len(local) > 0 && !addr.IsPlaceholder(p) && !meets(p) && !slices.ContainsFunc(node.Candidates, meets):
 			return &ConfigError{field, fmt.Errorf("%v is an %v address, but underlay.addresses has none of that family: "+
 				"add one, or remove the peer", p, mtu.FamilyOf(p))}
 		case slices.Contains(local, p):
@@ -173,6 +175,12 @@ func validatePeers(at string, peers, local []netip.Addr, nodes map[netip.Addr]No
 		seen[p] = true
 	}
 	return nil
+}
+
+// knownNodes are the remote hosts that SetNode has set.
+type knownNodes struct {
+	byName    map[netip.Addr]Node
+	behindNAT bool // this host is
 }
 
 // unicast refuses addresses that no VTEP can have.

@@ -338,16 +338,17 @@ func (v *view) event(r *endpoint.Record) (endpoint.Event, *statev1.Endpoint) {
 	return endpoint.SeenMissing, nil
 }
 
-// peer returns the address that identifies another node, on which all hosts agree. Unless the node is behind NAT, it is invalid if
-// the two hosts share no address family, or if this host has taken over that address.
+// peer returns the address that identifies another node, on which all hosts agree. Between two ordinary nodes, it is invalid if they
+// share no address family, or if this host has taken over that address. With NAT in between it is only a name: another site may use
+// the same private address, and a relay joins the families.
 func (v *view) peer(id string) netip.Addr {
 	if id == v.self {
 		return netip.Addr{}
 	}
-	if n := v.nodes[id]; n.GetBehindNat() {
+	n, list := v.nodes[id], v.addresses[id]
+	if n.GetBehindNat() || len(list) > 0 && v.nodes[v.self].GetBehindNat() {
 		return state.Identity(n)
 	}
-	list := v.addresses[id]
 	for _, a := range list {
 		if slices.ContainsFunc(v.local, func(l netip.Addr) bool { return l.Is4() == a.Is4() }) && !slices.Contains(v.local, list[0]) {
 			return list[0]

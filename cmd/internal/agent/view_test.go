@@ -37,3 +37,26 @@ func TestViewOfNodesBehindNAT(t *testing.T) {
 		t.Error("the VTEP does not get the private address")
 	}
 }
+
+//test:background
+func TestPrivateAddressIsNoIdentityBetweenSites(t *testing.T) {
+	const manager, home = "0000000000000001", "0000000000000002"
+	for _, c := range []struct {
+		local     string
+		behindNAT bool
+		want      string
+	}{
+		{"192.168.1.10", true, "192.168.1.10"},
+		{"2001:db8::10", true, "192.168.1.10"},
+		{"192.168.1.10", false, "invalid IP"}, // this host has taken the address over
+		{"2001:db8::10", false, "invalid IP"},
+	} {
+		v := newView()
+		v.self, v.local = home, []netip.Addr{netip.MustParseAddr(c.local)}
+		v.setNode(manager, &statev1.Node{Id: manager, Addresses: []string{"192.168.1.10", "192.0.2.1"}})
+		v.setNode(home, &statev1.Node{Id: home, Addresses: []string{c.local}, BehindNat: c.behindNAT})
+		if got := v.peer(manager).String(); got != c.want {
+			t.Errorf("%+v: the manager is named %s", c, got)
+		}
+	}
+}

@@ -107,7 +107,8 @@ func (t *Table) publish() {
 			devices = append(devices, d)
 		}
 		to := p.destination()
-		if to.outside || addr.IsPlaceholder(to.remote) {
+		noPath := addr.IsPlaceholder(to.remote) || t.host.endpoints.At(to.remote) != nil // a node at another site may have this address
+		if to.outside || noPath {
 			dests[id].Outside = to.outside
 			continue
 		}

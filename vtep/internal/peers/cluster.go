@@ -97,6 +97,21 @@ func (t *Table) SetKeys(keys probe.Keys, self netip.Addr) {
 	t.Prober.SetKeys(keys, self)
 }
 
+// AtOtherSite reports whether a name is that of a node, and this host is behind NAT. The name may then be an address that this host has
+// too, or be of a family that it lacks.
+func (t *Table) AtOtherSite(name netip.Addr) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.cluster.behindNAT() && t.cluster.isNode(name)
+}
+
+// BehindNAT reports whether SetKeys has said that this host is behind NAT.
+func (t *Table) BehindNAT() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.cluster.behindNAT()
+}
+
 // SetHubs replaces the hubs. The caller then calls Resize.
 func (t *Table) SetHubs(hubs []pathmtu.Hub) {
 	t.mu.Lock()
