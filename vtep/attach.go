@@ -26,10 +26,11 @@ func gatewayDevice(vni addr.VNI) string { return ruleset.DevicePrefix + vni.Stri
 
 // attacher connects containers and gateway interfaces to their networks. VTEP.change guards it, except for status.
 type attacher struct {
-	egress    *egress.Egress
-	workers   *workerPool
-	announcer *announcer
-	dirty     loop.Signal // wakes the reconciler
+	egress     *egress.Egress
+	workers    *workerPool
+	announcer  *announcer
+	checkPaths func(*network) // to its peers
+	dirty      loop.Signal    // wakes the reconciler
 
 	pruned bool // see VTEP.Prune
 }
@@ -278,6 +279,9 @@ func (at *attacher) connect(n *network, spec sandbox.Spec, mode sandbox.Mode) (c
 	at.workers.tablesChanged()
 	if !adopting { // a restart moves no address
 		at.announcer.announce(n, spec.MAC, moved)
+	}
+	if created { // flooded frames start no probes, and the container is about to depend on these paths
+		at.checkPaths(n)
 	}
 	return created, nil
 }

@@ -241,7 +241,10 @@ func (v *VTEP) wire() {
 		floodRate: v.cfg.FloodRate, tables: v.tables, peers: v.peers, keys: v.keys, features: v.features,
 		list: &v.list, sockets: &v.sockets, paths: &v.paths, workers: &v.workers, announcer: &v.announcer,
 	}
-	v.attacher = attacher{egress: v.egress, workers: &v.workers, announcer: &v.announcer, dirty: v.dirty}
+	v.attacher = attacher{
+		egress: v.egress, workers: &v.workers, announcer: &v.announcer, dirty: v.dirty,
+		checkPaths: func(n *network) { v.peers.CheckPaths(v.list.peersOf(n)) },
+	}
 	v.lifecycle = lifecycle{
 		floodRate: v.cfg.FloodRate, tables: v.tables, peers: v.peers, fast: v.fast, hooks: v.hooks, port: v.port,
 		list: &v.list, sockets: &v.sockets, taps: &v.taps, writer: &v.writer, paths: &v.paths, mtus: &v.mtus, workers: &v.workers,

@@ -136,7 +136,7 @@ func TestOverloadedHostProbesLess(t *testing.T) {
 
 func TestSweepsAreAdmitted(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
-	idle, busy := &peer{}, &peer{trafficAt: now}
+	idle, busy := &peer{}, &peer{activity: activity{trafficAt: now}}
 	b := budget{peers: FewPeers + 1}
 	admitted := func(p *peer) bool { _, ok := b.admitSweeps(now, p); return ok }
 	if got := []bool{admitted(idle), admitted(idle), admitted(busy)}; !slices.Equal(got, []bool{true, false, true}) {

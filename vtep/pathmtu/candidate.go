@@ -101,6 +101,9 @@ func (c *candidate) setRoute(now time.Time, r Route, err error) {
 	if r.Local != was.Local { // another local address has other source ports
 		c.meter = meter{}
 	}
+	if c.search != nil && c.peer.quiet && had && r == was {
+		return // most lookups are periodic, and find nothing new
+	}
 	if c.search != nil && (c.search.State() != StateReachable || r != was || !had) {
 		c.search.Prompt(now)
 	}
@@ -172,7 +175,14 @@ func (c *candidate) prompt(now time.Time, size int) {
 // aged reports whether an observed address has been silent for too long. Silence counts only once probes have gone unanswered,
 // because the budget of a large cluster leaves minutes between them.
 func (c *candidate) aged(now time.Time) bool {
-	return c.origin == OriginObserved && !c.usable() && now.Sub(c.lastSign()) >= observedLasts
+	if c.origin != OriginObserved || c.usable() {
+		return false
+	}
+	since := c.lastSign()
+	if c.state() == StateLost {
+		since = latest(since, c.search.silentSince)
+	}
+	return now.Sub(since) >= observedLasts
 }
 
 // lastSign returns when the candidate last answered, or else when it was added.

@@ -7,7 +7,7 @@
 // A peer is a remote VTEP, identified by one address. A candidate is an address at which it may be reachable. The
 // choice is the candidate in use, with its route and path MTU. A size is the length of an outer IP packet, including
 // the IP header. A round is a set of probes sent together. A peer is busy if frames were sent to it in the last
-// few seconds, and otherwise idle.
+// few seconds, and otherwise idle. It is active for a minute after a frame in either direction.
 //
 // # Parts
 //
@@ -19,6 +19,7 @@
 //     directory (directory.go), flights (flights.go), and outbox and news (outbox.go).
 //   - tester (exchange.go): test packets on request.
 //   - tls.go: the TLS connection between a node and a hub, which is the last resort.
+//   - activity (activity.go): the traffic with each peer; quiet.go: keepalives, and the pace of unused paths through NAT.
 //   - budget (budget.go, schedule.go): how often each peer is probed, so that the cost follows the traffic.
 //   - Liveness (liveness.go): whether the peers that a caller depends on still answer.
 //   - zeroChecksum (zero.go): whether an IPv6 path carries datagrams without a UDP checksum.

@@ -5,16 +5,15 @@ import (
 	"errors"
 	"log/slog"
 	"net/netip"
+	"sync/atomic"
 	"time"
 
 	"github.com/overlayd/overlayd/dataplane/probe"
 )
 
 const (
-	trafficInterval = 500 * time.Millisecond
-	trafficLasts    = 3 * time.Second // a peer is idle after this time without traffic
-	routeRetry      = 5 * time.Second
-	hintInterval    = time.Second
+	routeRetry   = 5 * time.Second
+	hintInterval = time.Second
 )
 
 // engine is the prober without its goroutine, its queue and its callbacks. Messages and the time go in, and messages
@@ -32,6 +31,7 @@ type engine struct {
 	schedule    schedule
 	routes      routeLookups
 	nextTraffic time.Time
+	inUse       atomic.Bool // see Prober.InUse
 
 	flights flights
 	acks    bucket
@@ -87,7 +87,7 @@ func (e *engine) setPeers(now time.Time, configured []Peer) {
 		}
 		p := e.peers.byName[address]
 		if p == nil {
-			p = &peer{address: address, since: now, batches: batching{here: e.host.batches}, phase: fraction(e.random())}
+			p = &peer{address: address, since: now, stirredAt: now, batches: batching{here: e.host.batches}, phase: fraction(e.random())}
 			heap.Push(&e.schedule, p)
 		}
 		p.listedAsNode, p.node = s.Node, s.Node && e.host.extended()
@@ -141,42 +141,11 @@ func (e *engine) routesChanged() {
 	}
 }
 
-// setTraffic records the total number of datagrams sent to a peer.
-func (e *engine) setTraffic(now time.Time, p *peer, count uint64) {
-	if count == p.traffic {
-		return
-	}
-	wasBusy, wasHeavy := p.busy(now), p.heavy(now)
-	if count >= p.traffic+heavyTraffic {
-		p.heavyAt = now
-	}
-	p.traffic, p.trafficAt = count, now
-	if !wasBusy && !e.budget.few() {
-		start := e.budget.busyPeers.take(now)
-		for _, c := range p.candidates {
-			c.notBefore = start
-		}
-	}
-	if !wasBusy || p.heavy(now) != wasHeavy {
-		p.wake()
-	}
-}
-
-// countTraffic updates the budget after the traffic of all peers was read.
-func (e *engine) countTraffic(now time.Time) {
-	e.budget.light = 0
-	for _, p := range e.peers.order {
-		if p.busy(now) && !p.heavy(now) {
-			e.budget.light++
-		}
-	}
-}
-
 // poll does what is due, and returns when to call it again.
 func (e *engine) poll(now time.Time) time.Time {
 	e.counters.ProbesLost += e.flights.expire(now)
 	next := now.Add(time.Hour)
-	if len(e.peers.order)+len(e.flights.oldest) > 0 {
+	if len(e.peers.order) > 0 || e.flights.pending() || e.inUse.Load() {
 		next = e.nextTraffic
 	}
 	e.due = e.schedule.takeDue(now, e.due[:0])
@@ -186,7 +155,7 @@ func (e *engine) poll(now time.Time) time.Time {
 	}
 	if e.hubs.pathChanged {
 		e.hubs.pathChanged = false
-		e.followHubs()
+		e.followHubs(now)
 	}
 	if len(e.schedule) > 0 {
 		next = earlier(next, e.schedule[0].next)
@@ -219,11 +188,17 @@ func (e *engine) pollPeer(now time.Time, p *peer) {
 			break
 		}
 	}
+	if p.quiet && p.chosen.search != nil {
+		p.keepalive.note(now, p.chosen.search.silent)
+	}
 	e.hubs.promptRelays(now, p)
 	again = earlier(again, e.pollLocate(now, p))
 	again = earlier(again, earlier(e.pollZero(now, p.chosen), p.chosen.meter.poll(&e.sweeper, now, p.chosen)))
 	if choice := p.choice(); !choice.equal(&p.reported) {
 		e.hubs.pathChanged = e.hubs.pathChanged || e.hubs.has(p)
+		if !sameWay(&choice, &p.reported) {
+			p.stir(now)
+		}
 		p.reported = choice
 		e.news.changes = append(e.news.changes, choice)
 	}
@@ -256,13 +231,15 @@ func (e *engine) noteMove(p *peer, from *candidate) {
 
 func (e *engine) pollCandidate(now time.Time, c *candidate) {
 	s := c.search
-	s.fewPeers, s.manyPeers, s.spread = e.budget.few(), !e.budget.few(), c.peer.phase
+	s.fewPeers, s.spread = e.budget.few(), c.peer.phase
+	s.frugal = !s.fewPeers || !c.directUDP() // all detours start together, and often because the line is full
 	if s.fewPeers {
 		s.spread = e.budget.phase // one wake-up serves all peers
 	}
 	pace := c.peer.pace(now, c)
 	pace.Watched, pace.Stretch = e.watchesClosely(now, c.peer), e.budget.stretch(now, c.peer)
-	pace.Quiet = c.quiet(now)
+	pace.quiet = e.quietPaceOf(now, c)
+	s.patient = e.host.crossesNAT(c.peer) && c.peer.suspectsQueue(c)
 	if c.directUDP() && e.showsItself(c.peer) {
 		pace.Watched, pace.Urgent = true, c.peer.direct() == nil
 	}

@@ -60,7 +60,7 @@ func (s *hubSet) locators(p *peer) []*peer {
 // promptRelays probes the relays themselves while frames for a peer have no path. Without traffic of their own, they are probed too rarely
 // to notice which of them works.
 func (s *hubSet) promptRelays(now time.Time, p *peer) {
-	if !p.hasRelays() || !p.busy(now) || p.chosen.usable() || now.Sub(s.relaysPrompted) < time.Second {
+	if !p.hasRelays() || !p.busy(now) || p.chosen.usable() && !p.chosen.search.overdue() || now.Sub(s.relaysPrompted) < time.Second {
 		return
 	}
 	s.relaysPrompted = now

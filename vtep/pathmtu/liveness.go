@@ -23,8 +23,8 @@ const (
 	LivenessUnanswered                 // it has never answered
 )
 
-// Watch replaces the peers whose failure has to be noticed within seconds. If the host has more than FewPeers, that holds only for
-// those with recent traffic. changed is called by Run when a Liveness has changed, and must not block.
+// Watch replaces the peers whose failure has to be noticed within seconds. If the host has more than FewPeers, or across NAT, that holds
+// only for those with recent traffic. changed is called by Run when a Liveness has changed, and must not block.
 func (p *Prober) Watch(peers []netip.Addr, changed func()) {
 	watched := make(map[netip.Addr]bool, len(peers))
 	for _, a := range peers {
@@ -55,8 +55,8 @@ func (e *engine) setWatched(watched map[netip.Addr]bool) {
 
 // watchesClosely reports whether a peer gets a probe every watchEvery.
 func (e *engine) watchesClosely(now time.Time, p *peer) bool {
-	recentlyUsed := !p.trafficAt.IsZero() && now.Sub(p.trafficAt) < watchLasts
-	quiet := p.chosen != nil && p.chosen.quiet(now) > 0
+	recentlyUsed := within(now, p.trafficAt, watchLasts)
+	quiet := p.quiet || p.chosen != nil && p.chosen.tlsPace(now, 1).applies()
 	return e.watched[p.address] && !quiet && (e.budget.few() || recentlyUsed)
 }
 

@@ -46,7 +46,15 @@ func (h *localHost) needsHub(p *peer) bool {
 		return false
 	}
 	c := p.chosen
+	if p.quiet && p.directUDP() != nil && !c.search.overdue() {
+		return false // no frame waits, and one lost keepalive is not worth a search through each relay
+	}
 	awaitsFirstAnswer := c.search == nil || c.state() == StateUnanswered && !c.search.Settled()
 	untried := c.directUDP() && c.routeErr == nil && awaitsFirstAnswer
 	return !untried || h.crossesNAT(p)
+}
+
+// leads reports whether this host sends the keepalives of a path through NAT.
+func (h *localHost) leads(p *peer) bool {
+	return !h.behindNAT() || p.behindNAT() && h.self.Less(p.address)
 }

@@ -101,7 +101,7 @@ func (m *meter) poll(w *sweeper, now time.Time, c *candidate) time.Time {
 		if m.next.IsZero() {
 			m.next = now.Add(time.Second) // after the search for the MTU
 		}
-		if !c.peer.busy(now) && !m.suspects(c) {
+		if c.peer.quiet || !c.peer.busy(now) && !m.suspects(c) {
 			return never
 		}
 		if due := m.runDue(c); now.Before(due) {

@@ -35,10 +35,10 @@ type locating struct {
 // behindNAT reports whether the peer is.
 func (p *peer) behindNAT() bool { return addr.IsPlaceholder(p.address) }
 
-// showsItself reports whether a peer is a hub that gets a probe every second. That keeps the mapping of this host's router alive, and
-// shows the hub a new one. An ordinary host stops when the hub has found it, which it may not have by the advertised addresses.
+// showsItself reports whether a peer is a hub that gets a probe every second. That shows it a new mapping of this host's router at
+// once. An ordinary host stops when the hub has found it, which it may not have by the advertised addresses.
 func (e *engine) showsItself(p *peer) bool {
-	return (e.host.behindNAT() || !p.hasProbed) && e.hubs.has(p)
+	return (e.host.behindNAT() || !p.hasProbed) && !p.quiet && e.hubs.has(p)
 }
 
 // pollLocate asks a hub for a peer that has no direct path, if that is due. It returns when to call it again.
@@ -69,7 +69,11 @@ func (e *engine) locateInterval(now time.Time, p *peer) time.Duration {
 	if p.busy(now) {
 		return min(interval, locateBusy)
 	}
-	return min(interval, locateIdle) * time.Duration(e.budget.stretch(now, p))
+	interval = min(interval, locateIdle) * time.Duration(e.budget.stretch(now, p))
+	if p.quiet {
+		return max(interval, quietSearch)
+	}
+	return interval
 }
 
 // receiveLocate tells two nodes where this hub sees the other. It sends only on proven paths, so a replayed request reaches no stranger.

@@ -43,8 +43,11 @@ type site struct {
 	kind     siteKind
 	outside  netip.Addr
 	mtu      int
-	noUDP    bool // its router drops all UDP
+	noUDP    bool    // its router drops all UDP
+	loss     float64 // in each direction
 	mappings []*mapping
+	uplink   *line // nil = it never queues
+	bytes    int   // of UDP in both directions, with Ethernet headers
 }
 
 // mapping admits datagrams from remote only.
@@ -62,8 +65,9 @@ type node struct {
 	site         *site
 	name, local  netip.Addr
 	relays, down bool
-	forbidden    netip.Addr // its route there is not allowed
-	noTLS        bool       // its connections take no datagrams, as those of 0.6.0
+	forbidden    netip.Addr            // its route there is not allowed
+	noTLS        bool                  // its connections take no datagrams, as those of 0.6.0
+	received     map[netip.Addr]uint64 // frames, by sender
 	sentByTLS    int
 }
 
@@ -85,7 +89,7 @@ func (w *internet) add(kind siteKind) *node {
 
 // addAt adds a node. The first ones of all sites with masquerade have the same private address.
 func (w *internet) addAt(s *site) *node {
-	n := &node{net: w, site: s, name: s.outside, local: s.outside}
+	n := &node{net: w, site: s, name: s.outside, local: s.outside, received: map[netip.Addr]uint64{}}
 	switch s.kind {
 	case oneToOne:
 		n.local = netip.AddrFrom4([4]byte{172, 16, 0, byte(len(w.nodes))})
@@ -110,6 +114,7 @@ func (w *internet) addAt(s *site) *node {
 	}
 	cfg.SendSymmetric = func(_ netip.Addr, to netip.AddrPort, b []byte) error { return n.sendTo(vxlanPort, to, b) }
 	cfg.SendTLS = n.sendTLS
+	cfg.Received = func(peer netip.Addr) uint64 { return n.received[peer] }
 	n.prober, _ = newProber(cfg, w.rng.Uint64)
 	w.nodes = append(w.nodes, n)
 	return n
@@ -173,11 +178,16 @@ func (n *node) sendTo(port uint16, to netip.AddrPort, b []byte) error {
 		return nil
 	}
 	from := netip.AddrPortFrom(n.site.outside, n.translate(port, to))
+	n.site.bytes += header.EthernetLen + size
+	wait, fits := n.site.uplink.enqueue(w.now, size)
 	for _, s := range w.sites {
-		if s.noUDP || n.site.noUDP || s.outside != to.Addr() || s == n.site || size > min(s.mtu, n.site.mtu) || w.cut[[2]*site{s, n.site}] || w.cut[[2]*site{n.site, s}] {
+		blocked := s.noUDP || n.site.noUDP || w.cut[[2]*site{s, n.site}] || w.cut[[2]*site{n.site, s}]
+		lost := s.loss+n.site.loss > 0 && w.rng.Float64() < s.loss+n.site.loss
+		if blocked || lost || !fits || s.outside != to.Addr() || s == n.site || size > min(s.mtu, n.site.mtu) {
 			continue
 		}
-		w.at(10*time.Millisecond, func() {
+		w.at(wait+10*time.Millisecond, func() {
+			s.bytes += header.EthernetLen + size
 			if target := w.admit(s, from, to.Port()); target != nil {
 				target.arrive(from, b)
 			}
@@ -280,6 +290,7 @@ func (n *node) frameFrom(source Source, sender netip.Addr) {
 	if source.Relay.IsValid() {
 		sender = source.Addr
 	}
+	n.received[sender]++
 	if f := n.net.flows[[2]netip.Addr{sender, n.name}]; f != nil {
 		f.arrived++
 		f.longestPause, f.last = max(f.longestPause, n.net.now.Sub(f.last)), n.net.now

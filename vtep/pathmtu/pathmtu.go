@@ -38,9 +38,10 @@ type Config struct {
 	SendTLS func(node netip.Addr, payload []byte) error
 	// Route looks up the route to remote. An error means that remote is currently unreachable.
 	Route func(remote netip.Addr) (Route, error)
-	// Traffic returns how many frames were sent to the peer so far; probes do not count.
-	// With more than FewPeers, flooded frames should not count either.
+	// Traffic returns how many frames were sent to the peer so far. Probes do not count, and flooded frames should not.
 	Traffic func(peer netip.Addr) uint64
+	// Received returns a number that changes when such frames come from the peer. nil = none do.
+	Received func(peer netip.Addr) uint64
 	// Changed is called with every new choice for a peer, including the first. It is not called when a peer is removed.
 	Changed func(Choice)
 	// Batches reports whether this host takes batches of small unencrypted frames now. Its probes then say so. nil = never.
@@ -70,6 +71,9 @@ func (c *Config) validate() error {
 		}
 	}
 	c.Log = cmp.Or(c.Log, slog.Default())
+	if c.Received == nil {
+		c.Received = func(netip.Addr) uint64 { return 0 }
+	}
 	if c.Now == nil {
 		c.Now = time.Now
 	}

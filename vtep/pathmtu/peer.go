@@ -29,10 +29,11 @@ type peer struct {
 	seen       uint64 // the challenger's last evaluated round
 	wonAt      time.Time
 
-	traffic   uint64
-	trafficAt time.Time // when it last grew; zero = never
-	heavyAt   time.Time // when it last grew by heavyTraffic; zero = never
-	phase     float64   // of its periodic probes; see Search.spread
+	activity
+	quiet     bool      // see quiet.go
+	stirredAt time.Time // when it was added, or its path last changed
+	keepalive keepalive
+	phase     float64 // of its periodic probes; see Search.spread
 	liveness  Liveness
 
 	batches      batching
@@ -165,16 +166,6 @@ func (p *peer) remove(selected func(*candidate) bool) bool {
 	return len(p.candidates) != before
 }
 
-// heavy reports whether many datagrams go to the peer, or did just now.
-func (p *peer) heavy(now time.Time) bool {
-	return !p.heavyAt.IsZero() && now.Sub(p.heavyAt) < heavyLasts && p.busy(now)
-}
-
-// busy reports whether frames go to the peer.
-func (p *peer) busy(now time.Time) bool {
-	return !p.trafficAt.IsZero() && now.Sub(p.trafficAt) < trafficLasts
-}
-
 func (p *peer) pace(now time.Time, c *candidate) Pace {
 	pace := Pace{Chosen: c == p.chosen, Traffic: p.busy(now), Known: p.decided, Hurry: c == p.challenger, Others: len(p.candidates) - 1}
 	// If the peer has one address and has never answered, it is most likely another kind of VTEP, which has no
@@ -184,6 +175,20 @@ func (p *peer) pace(now time.Time, c *candidate) Pace {
 	pace.Dark = pace.Traffic && mayAnswer && unreachable && c.origin == OriginStated
 	pace.Urgent = pace.Traffic && unreachable && !c.directUDP()
 	return pace
+}
+
+// suspectsQueue reports whether the silence of the chosen path may be an upload that has just filled the queue of a slow line. It is
+// not if a later probe has passed on another path.
+func (p *peer) suspectsQueue(c *candidate) bool {
+	if c != p.chosen {
+		return false
+	}
+	for _, other := range p.candidates {
+		if other != c && other.usable() && !other.search.passedAt.Before(c.search.silentSince) {
+			return false
+		}
+	}
+	return true
 }
 
 // promptOthers probes the other candidates if the chosen one does not answer. It reports whether it probed any.

@@ -19,7 +19,7 @@ type Pace struct {
 	Urgent  bool // other paths wait for this one, so it is probed every second while it does not answer
 	Stretch int  // multiplies the intervals, so that all peers fit the budget of the host; 0 = 1
 
-	Quiet time.Duration // replaces the intervals: the path gets only a small probe, this often; 0 = it does not
+	quiet quietPace
 }
 
 // stretched returns an interval as the budget of the host allows it.
@@ -48,7 +48,6 @@ const (
 	idleRaise = time.Minute
 	idleSmall = 10 * time.Second
 	idleOther = 15 * time.Second
-	quietAsk  = time.Minute
 )
 
 // costOf returns the bytes of a probe, an accompanying small probe, and both acknowledgements.
@@ -63,8 +62,10 @@ func every(bytes, rate int, least time.Duration) time.Duration {
 
 func (s *Search) fullInterval() time.Duration {
 	switch {
-	case s.lo == 0 || !s.pace.Chosen || s.pace.Quiet > 0:
+	case s.lo == 0 || !s.pace.Chosen:
 		return 0
+	case s.pace.quiet.applies():
+		return s.pace.quiet.size
 	case s.pace.Traffic:
 		return s.pace.stretched(every(s.costOf(s.lo), busyFullRate, busyFull))
 	default:
@@ -74,8 +75,10 @@ func (s *Search) fullInterval() time.Duration {
 
 func (s *Search) raiseInterval() time.Duration {
 	switch {
-	case s.hi > s.ceil || !s.pace.Chosen || s.pace.Quiet > 0:
+	case s.hi > s.ceil || !s.pace.Chosen:
 		return 0
+	case s.pace.quiet.applies():
+		return s.pace.quiet.size
 	case s.pace.Traffic:
 		return s.pace.stretched(every(s.costOf(s.hi), busyRaiseRate, busyRaise))
 	default:
@@ -86,8 +89,8 @@ func (s *Search) raiseInterval() time.Duration {
 func (s *Search) smallInterval() time.Duration {
 	others := time.Duration(max(1, s.pace.Others))
 	switch {
-	case s.pace.Quiet > 0:
-		return s.pace.stretched(s.pace.Quiet)
+	case s.pace.quiet.applies():
+		return s.pace.quiet.small
 	case s.watchesClosely():
 		return watchEvery
 	case s.pace.Chosen && s.lo > 0 && s.pace.Traffic:
@@ -115,8 +118,8 @@ func (s *Search) lostInterval() time.Duration {
 	switch stranger := s.phase == phaseNew && !s.pace.Known; {
 	case s.pace.Urgent:
 		return busyAsk
-	case s.pace.Quiet > 0:
-		return s.pace.stretched(min(s.pace.Quiet, quietAsk))
+	case s.pace.quiet.applies():
+		return s.pace.quiet.retry
 	case s.pace.Dark && (stranger || !s.pace.Chosen):
 		return s.pace.stretched(darkAsk)
 	case stranger:
@@ -165,6 +168,16 @@ func (s *Search) dueAt(last time.Time, interval time.Duration) (time.Time, bool)
 	return last.Add(interval), true
 }
 
+// smallDue is dueAt for the small probes. On a quiet path, a probe of the remote end replaces one. That changes no state of the path: this
+// end still proves it with the probes of its size.
+func (s *Search) smallDue() (time.Time, bool) {
+	interval := s.smallInterval()
+	if !s.pace.quiet.applies() {
+		return s.dueAt(s.lastSmall, interval)
+	}
+	return latest(s.lastSmall, s.probedAt).Add(interval), interval > 0
+}
+
 // nextInPhase returns the first time after last at which the clock is at this search's part of the interval. Peers that were added
 // together are thus probed at an even rate.
 func (s *Search) nextInPhase(last time.Time, interval time.Duration) time.Time {
@@ -192,6 +205,9 @@ func nearestBatch(t time.Time) time.Time {
 
 // due returns the start of the next round. No round may be open.
 func (s *Search) due() time.Time {
+	if s.overdue() {
+		return s.round.start.Add(busyAsk)
+	}
 	switch s.phase {
 	case phaseNew, phaseLost:
 		if s.promptAt.IsZero() {
@@ -209,7 +225,7 @@ func (s *Search) due() time.Time {
 	if !s.promptAt.IsZero() {
 		next = s.promptAt
 	}
-	if at, ok := s.dueAt(s.lastSmall, s.smallInterval()); ok {
+	if at, ok := s.smallDue(); ok {
 		next = earlier(next, at)
 	}
 	if at, ok := s.dueAt(s.lastFull, s.fullInterval()); ok && s.lo > 0 {
@@ -228,7 +244,9 @@ func (s *Search) plan(now time.Time, dst []int) []int {
 	}
 	first := s.phase == phaseNew && s.round.number == 0 && !s.cautious
 	switch {
-	case first && s.manyPeers:
+	case s.overdue():
+		dst = append(dst, s.small) // more would only lengthen the queue
+	case first && s.frugal:
 		dst = append(dst, s.small, s.ceil) // most paths carry what their route does, which a tenth of the bytes can prove
 	case first, s.phase == phaseSearch:
 		dst = s.planSearch(dst)

@@ -47,6 +47,7 @@ type requests struct {
 	routesChanged bool
 	control       []outgoing
 	tests         []testRequest
+	checks        []netip.Addr
 
 	watched         map[netip.Addr]bool // nil = unchanged
 	livenessChanged func()
@@ -144,7 +145,7 @@ func (p *Prober) applyRequests(now time.Time) {
 		p.engine.hubs.wanted = a.hubs
 	}
 	if (a.setKeys || a.setPeers || a.setHubs) && p.engine.hubs.find(p.engine.host, p.engine.peers) {
-		p.engine.followHubs()
+		p.engine.followHubs(now)
 	}
 	if a.watched != nil {
 		p.engine.setWatched(a.watched)
@@ -153,6 +154,7 @@ func (p *Prober) applyRequests(now time.Time) {
 	if a.routesChanged {
 		p.engine.routesChanged()
 	}
+	p.engine.wantChecks(a.checks)
 	for _, o := range a.control {
 		p.engine.sendControl(o)
 	}
@@ -167,16 +169,7 @@ func (p *Prober) lookUp(now time.Time) {
 	e := p.engine
 	if !now.Before(e.nextTraffic) {
 		e.nextTraffic = now.Add(loop.UntilWhole(now, trafficInterval))
-		for _, peer := range e.peers.order {
-			if count := p.cfg.Traffic(peer.address); count != peer.traffic {
-				p.mu.Lock()
-				e.setTraffic(now, peer, count)
-				p.mu.Unlock()
-			}
-		}
-		p.mu.Lock()
-		e.countTraffic(now)
-		p.mu.Unlock()
+		p.readTraffic(now)
 	}
 	if !e.routes.begin(now) {
 		return

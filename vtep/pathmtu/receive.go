@@ -161,6 +161,9 @@ func (e *engine) receiveProbe(now time.Time, in *received) {
 	}
 	for _, c := range in.known {
 		if c.peer == p {
+			if c.search != nil {
+				c.search.probedAt = now
+			}
 			c.prompt(now, in.size)
 			return
 		}
@@ -239,7 +242,7 @@ func (e *engine) reply(now time.Time, in *received, m probe.Message, length int,
 }
 
 func (e *engine) receiveAck(now time.Time, in *received) {
-	f, ok := e.flights.find(in.Nonce)
+	f, ok := e.flights.byNonce[in.Nonce] // also one that is written off, because its answer shows the round trip
 	switch {
 	case !ok || !f.current():
 		e.ignore(IgnoreStale)
@@ -257,7 +260,10 @@ func (e *engine) receiveAck(now time.Time, in *received) {
 		return
 	}
 	e.flights.remove(in.Nonce)
-	e.counters.ProbesAcked++
+	if !f.writtenOff {
+		e.counters.ProbesAcked++
+		f.recordOutcome(now, false)
+	}
 	c := f.candidate
 	if f.zero {
 		e.zeroAcked(c)
@@ -274,7 +280,6 @@ func (e *engine) receiveAck(now time.Time, in *received) {
 		e.index()
 	}
 	c.search.Acked(now, f.probe)
-	f.recordOutcome(now, false)
 	c.peer.wake()
 }
 

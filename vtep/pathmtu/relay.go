@@ -19,7 +19,7 @@ import (
 const detoursLinger = 10 * time.Second
 
 // followHubs makes the peers without a direct path notice a change of the hubs, or of the path to one.
-func (e *engine) followHubs() {
+func (e *engine) followHubs(now time.Time) {
 	for _, p := range e.peers.order {
 		if p.hasDirectPath() && !p.hasRelays() && p.connection() == nil && !e.hubs.has(p) {
 			continue
@@ -30,6 +30,9 @@ func (e *engine) followHubs() {
 			}
 		}
 		p.locating = locating{}
+		if !p.hasDirectPath() {
+			p.stir(now)
+		}
 		p.wake()
 	}
 }

@@ -16,8 +16,15 @@ const (
 	confirm   = 5 // for the final result: at 1 % loss each way, 1 search in 300 million is wrong
 )
 
+// maxCongestedProbes replaces maxProbes for a confirmed size on a congested path. A full queue drops large packets, and still has room
+// for small ones.
+const maxCongestedProbes = 30
+
 // maxSilent is the number of unanswered rounds after which a peer counts as lost.
 const maxSilent = 3
+
+// patience is how long a patient search waits beyond that, from the first of those rounds. A queue can fill faster than samples show it.
+const patience = 8 * time.Second
 
 // maxBackoff is the longest probe interval for a peer that has never answered.
 const maxBackoff = 30 * time.Second
@@ -54,13 +61,15 @@ type Probe struct {
 type Search struct {
 	limits
 	cautious bool
-	// The host has up to FewPeers, or more. Both are false for a Search without a Prober.
-	fewPeers, manyPeers bool
+	fewPeers bool // the host has up to FewPeers; false for a Search without a Prober
+	frugal   bool // the first round tries only the size of the route
 	// spread, from 0 to 1, places the periodic probes within their interval, so that they do not all fall on one instant.
 	spread float64
-	pace   Pace
-	phase  phase
-	rtt    rtt
+	// patient says that silence may be a queue that has just filled, and that no other path is known to be better.
+	patient bool
+	pace    Pace
+	phase   phase
+	rtt     rtt
 
 	proven   bool        // probes have established lo, or that base does not pass
 	complete bool        // the search has finished
@@ -72,22 +81,26 @@ type Search struct {
 	under      int // the largest size below lo acknowledged since the first of them
 	distrust   time.Time
 
-	round   round
-	sampled uint64 // the last round that gave an RTT sample
-	silent  int    // consecutive unanswered rounds
-	rounds  int    // since the search began
-	hint    int    // MTU reported by ICMP; 0 = none
-	heard   int    // largest probe received from the remote since the search began
+	round     round
+	sampled   uint64    // the last round that gave an RTT sample
+	sampledAt time.Time // when its last acknowledgement came
+	silent    int       // consecutive unanswered rounds
+	rounds    int       // since the search began
+	hint      int       // MTU reported by ICMP; 0 = none
+	heard     int       // largest probe received from the remote since the search began
 
-	confirmed  time.Time // when the size was discovered or last confirmed
-	lastSmall  time.Time // when each kind was sent last
-	lastFull   time.Time
-	lastRaise  time.Time
-	retry      time.Time // next probe to an unresponsive peer
-	promptAt   time.Time // time of a triggered probe; zero = none
-	prompted   time.Time // time of the last triggered probe
-	backoff    time.Duration
-	blackHoles uint64
+	silentSince time.Time // start of the first of the unanswered rounds
+	passedAt    time.Time // when the latest acknowledged probe was sent
+	confirmed   time.Time // when the size was discovered or last confirmed
+	lastSmall   time.Time // when each kind was sent last
+	lastFull    time.Time
+	lastRaise   time.Time
+	probedAt    time.Time // when a probe of the remote last arrived
+	retry       time.Time // next probe to an unresponsive peer
+	promptAt    time.Time // time of a triggered probe; zero = none
+	prompted    time.Time // time of the last triggered probe
+	backoff     time.Duration
+	blackHoles  uint64
 }
 
 // round is a set of probes sent together.
@@ -167,6 +180,7 @@ func (s *Search) TooNarrow() bool { return s.phase == phaseSettled && s.lo == 0 
 
 // Poll appends the probes that are due to dst.
 func (s *Search) Poll(now time.Time, dst []Probe) []Probe {
+	s.giveUp(now)
 	if s.round.open {
 		if now.Before(s.roundEnd()) {
 			return dst
@@ -177,6 +191,7 @@ func (s *Search) Poll(now time.Time, dst []Probe) []Probe {
 			s.finish(now)
 		}
 	}
+	s.giveUp(now)
 	sizes := s.plan(now, s.round.sizes[:0])
 	if len(sizes) == 0 {
 		return dst
@@ -222,15 +237,21 @@ func (s *Search) Acked(now time.Time, p Probe) {
 	current := r.open && p.round == r.number
 	if p.round > s.sampled {
 		s.rtt.sample(now.Sub(p.Sent)) // only the first probe of a round has no queueing delay
-		s.sampled = p.round
+		s.sampled, s.sampledAt = p.round, now
+	} else if p.round == s.sampled {
+		s.rtt.sampleGap(now.Sub(s.sampledAt))
+		s.sampledAt = now
 	}
-	s.silent = 0
-	if current {
+	s.silent, s.passedAt = 0, latest(s.passedAt, p.Sent)
+	switch {
+	case current:
 		r.acked[p.index] = true
 		r.acks++
 		r.lastAck = now
-	} else if s.phase == phaseNew || s.phase == phaseLost {
+	case s.phase == phaseNew:
 		s.retry = now // too late for its round, but the remote is alive
+	case s.phase == phaseLost:
+		s.resume()
 	}
 	s.prove(now, p)
 }
@@ -324,17 +345,12 @@ func (s *Search) conclude(now time.Time) {
 	case phaseSearch:
 		s.proven = s.proven || searched
 	case phaseLost:
-		if s.complete {
-			s.phase = phaseSettled
-			s.Revalidate()
-		} else {
-			s.search()
-		}
+		s.resume()
 	}
 	if s.phase == phaseSettled {
 		if s.fullLosses == 0 {
 			s.under, s.hint = 0, 0
-		} else if s.fullLosses >= maxProbes {
+		} else if s.fullLosses >= s.fullLossLimit() {
 			s.blackHoles++
 			s.losses[s.lo] = s.fullLosses
 			s.hi = s.lo
@@ -350,12 +366,41 @@ func (s *Search) conclude(now time.Time) {
 	}
 }
 
+// fullLossLimit returns how many probes of the confirmed size have to be lost in a row before it is given up.
+func (s *Search) fullLossLimit() int {
+	if s.rtt.congested() && s.hint == 0 {
+		return maxCongestedProbes
+	}
+	return maxProbes
+}
+
+// resume continues after a lost remote has answered.
+func (s *Search) resume() {
+	if !s.complete {
+		s.search()
+		return
+	}
+	s.phase = phaseSettled
+	s.Revalidate()
+}
+
+// overdue reports whether the remote counts as reachable although it has left maxSilent rounds unanswered.
+func (s *Search) overdue() bool { return s.silent >= maxSilent && s.State() == StateReachable }
+
+// giveUp declares an overdue remote lost, unless the search still has patience.
+func (s *Search) giveUp(now time.Time) {
+	if !s.overdue() || s.patient && now.Sub(s.silentSince) < patience {
+		return
+	}
+	s.phase, s.backoff, s.retry = phaseLost, 0, now.Add(s.lostInterval())
+}
+
 // finishSilent ends an unanswered round.
 func (s *Search) finishSilent(now time.Time) {
-	s.silent++
-	if (s.phase == phaseSearch || s.phase == phaseSettled) && s.silent >= maxSilent {
-		s.phase, s.backoff = phaseLost, 0
+	if s.silent == 0 {
+		s.silentSince = s.round.start
 	}
+	s.silent++
 	switch s.phase {
 	case phaseNew:
 		s.backoff = min(max(2*s.backoff, time.Second), s.lostInterval())

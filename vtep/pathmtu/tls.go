@@ -20,7 +20,7 @@ const (
 	headStartToNode = 3 * time.Second
 
 	// The connection has a keepalive of its own, and no mapping of a router depends on these probes. So an idle path gets few: one
-	// from each end in quietTLS, and one in quietRelayedTLS if it is relayed.
+	// in quietTLS, and one in quietRelayedTLS if it is relayed.
 	quietTLS        = 50 * time.Second
 	quietRelayedTLS = 10 * time.Minute
 
@@ -122,18 +122,19 @@ func (c *candidate) routeByUDP(now time.Time) {
 	c.setRoute(now, route, nil)
 }
 
-// quiet returns Pace.Quiet for a candidate.
-func (c *candidate) quiet(now time.Time) time.Duration {
+// tlsPace returns the intervals of an idle path that passes a TLS connection. stretch is that of the budget.
+func (c *candidate) tlsPace(now time.Time, stretch time.Duration) quietPace {
 	switch {
-	case !c.passesTLS() || c.peer.busy(now) || c == c.peer.challenger:
-		return 0
+	case !c.passesTLS() || c.peer.busy(now):
+		return quietPace{}
 	case c.relay != nil:
-		return quietRelayedTLS
+		return quietPace{small: stretch * quietRelayedTLS, retry: stretch * time.Minute}
 	}
-	return quietTLS
+	return quietPace{small: stretch * quietTLS, retry: stretch * quietTLS}
 }
 
-// probedByTLS handles a probe that has come by the TLS connection. Its sender gets no answer over UDP, which an idle host would notice late.
+// probedByTLS handles a probe that has come by the TLS connection. Its sender gets no answer over UDP, which an idle host would notice
+// late.
 func (p *peer) probedByTLS(now time.Time) {
 	if c := p.connection(); c != nil {
 		c.notBefore = earlier(c.notBefore, now)

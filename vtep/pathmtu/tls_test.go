@@ -19,7 +19,8 @@ func (n *node) sendTLS(name netip.Addr, b []byte) error {
 		return ErrNoConnection
 	}
 	n.sentByTLS++
-	w.at(5*time.Millisecond, func() { to.receive(Source{Addr: n.name, TLS: true}, n.name, b) })
+	wait := n.site.uplink.backlog(w.now)
+	w.at(wait+5*time.Millisecond, func() { to.receive(Source{Addr: n.name, TLS: true}, n.name, b) })
 	return nil
 }
 

@@ -336,7 +336,7 @@ func TestSleepsWithoutPeers(t *testing.T) {
 	w.run(5 * time.Second)
 	x.setPeers()
 	lost := x.prober.Counters().ProbesLost
-	w.run(2 * outstandingFor)
+	w.run(activeLasts)
 	if d := sleeps(x); d < time.Hour {
 		t.Errorf("without a peer any more it wakes after %v", d)
 	}

@@ -31,7 +31,7 @@ func (e *engine) pollZero(now time.Time, c *candidate) time.Time {
 		*z = zeroChecksum{}
 		return never
 	}
-	wait, pause := zeroWait+2*c.search.RTT(), c.search.pace.stretched(zeroEvery)
+	wait, pause := max(zeroWait+2*c.search.RTT(), c.search.rtt.timeout()), c.search.pace.stretched(zeroEvery)
 	switch {
 	case z.sent.IsZero(), z.unanswered > 0 && (z.passes || z.unanswered < maxProbes):
 		pause = wait

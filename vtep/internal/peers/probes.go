@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/internal/diagnosis/health"
@@ -77,7 +78,8 @@ func (t *Table) openProber(cfg pathmtu.Config) (err error) {
 		cfg.SendZeroChecksum = t.host.sender((*underlay.Endpoint).SendZeroChecksum)
 	}
 	cfg.Route = t.host.proberRoutes()
-	cfg.Traffic = t.traffic
+	cfg.Traffic = func(name netip.Addr) uint64 { return t.vtep(name).Unicast() }
+	cfg.Received = func(name netip.Addr) uint64 { return uint64(t.vtep(name).HeardUnicast()) }
 	// The prober must not block here, or it would measure the delay as path RTT.
 	cfg.Changed = func(c pathmtu.Choice) {
 		t.probes.latest.Store(c.Peer, c)
@@ -87,18 +89,20 @@ func (t *Table) openProber(cfg pathmtu.Config) (err error) {
 	return err
 }
 
-// traffic returns a counter that changes with the frames that make a peer busy. Among few peers, flooded frames do so too.
-// A new container announces itself, so its paths are checked before it depends on them.
-func (t *Table) traffic(name netip.Addr) uint64 {
+// vtep returns the packet path's entry of a peer, or the zero VTEP. It does not take the lock.
+func (t *Table) vtep(name netip.Addr) forward.VTEP {
 	id, ok := t.ID(name)
 	if !ok {
-		return 0
+		return forward.VTEP{}
 	}
-	v := t.cfg.Tables.VTEP(id)
-	if t.probes.many.Load() {
-		return v.Unicast()
+	return t.cfg.Tables.VTEP(id)
+}
+
+// CheckPaths has the paths to some peers confirmed once. It needs path probes.
+func (t *Table) CheckPaths(names []netip.Addr) {
+	if t.Prober != nil {
+		t.Prober.Check(names)
 	}
-	return v.Unicast() + v.Sent() // Sent alone lacks the frames that had no route
 }
 
 // TellKeyless tells a peer that this host has none of its encryption keys. It needs path probes.

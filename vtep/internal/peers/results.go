@@ -3,16 +3,14 @@ package peers
 import (
 	"net/netip"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
 
-// probeResults holds what the prober has found. The prober uses latest and many without the lock of the Table.
+// probeResults holds what the prober has found. The prober uses latest without the lock of the Table.
 type probeResults struct {
 	latest sync.Map               // the prober's latest pathmtu.Choice for each peer, until hold takes it
-	many   atomic.Bool            // more than pathmtu.FewPeers are probed
 	byName map[netip.Addr]*probed // all that the prober knows
 }
 
@@ -43,7 +41,6 @@ func (r *probeResults) setPeers(names []netip.Addr) (gone map[netip.Addr]*probed
 		}
 		delete(gone, name)
 	}
-	r.many.Store(len(names) > pathmtu.FewPeers)
 	return gone
 }
 
