@@ -142,6 +142,7 @@ func (m *member) mux() http.Handler {
 	mux.Handle(forMembers(m.peers.GoBetweenHandler()))
 	mux.Handle(forMembers("GET "+sourcePath, http.HandlerFunc(serveSource)))
 	mux.Handle(forMembers("GET "+callBackPath, http.HandlerFunc(m.serveCallBack)))
+	mux.Handle(forMembers("GET "+callablePath, http.HandlerFunc(m.serveCallable)))
 	mux.Handle(forMembers("GET "+replica.JournalPath, &m.sync.Journal))
 	mux.Handle("GET "+witness.Path, &witness.Handler{Peers: m.peers, Memory: m.memory})
 	announce := connect.NewUnaryHandlerSimple(peer.AnnounceProcedure, s.announced, connect.WithReadMaxBytes(maxAnnouncement))

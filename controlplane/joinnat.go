@@ -3,9 +3,9 @@ package controlplane
 import (
 	"context"
 	"crypto/rand"
+	"fmt"
 	"net"
 	"net/netip"
-	"slices"
 	"sync"
 	"time"
 
@@ -15,13 +15,13 @@ import (
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
-// A host has to know whether it is behind NAT before it joins, because another node may have its private address. A manager that sees
-// a source which the host does not advertise answers with that source. If the host does not have it either, it listens and asks again,
-// and the manager tries to connect. Other joins take one request.
+// A host has to know whether it accepts connections before it joins, because another node may have its private address. So it listens
+// while it asks. A manager that sees an advertised source connects to it, and adds the node at once if that works. Otherwise it answers
+// with the source, the host asks again, and a second, longer attempt decides. A stall of either host thus causes no mark.
 
 // allowanceFor returns the time that a manager needs to call back and to ask the nodes for their version, on top of the join itself.
 func allowanceFor(req *peerv1.JoinRequest) time.Duration {
-	if req.Nonce == nil {
+	if req.Nonce == nil || req.AskSource {
 		return 0
 	}
 	return manager.CallBackTime + peer.QuickTimeout
@@ -29,49 +29,46 @@ func allowanceFor(req *peerv1.JoinRequest) time.Duration {
 
 type joinFunc = func(context.Context, *peerv1.JoinRequest) (*peerv1.JoinResponse, error)
 
-// joinThroughNAT sends req through ask, and lets the manager call back if it sees a foreign source.
-func (c *Config) joinThroughNAT(ctx context.Context, req *peerv1.JoinRequest, ask joinFunc) (*peerv1.JoinResponse, error) {
-	req.AskSource, req.Nonce = true, nil
-	res, err := ask(ctx, req)
-	if err != nil || res.Source == "" {
-		return res, err
-	}
-	req.AskSource = false
-	if source, _ := netip.ParseAddr(res.Source); hostHas(source) {
-		return ask(ctx, req)
-	}
+// joinListening sends req through ask, and lets the manager call back. It reports whether a connection has arrived.
+func (c *Config) joinListening(ctx context.Context, req *peerv1.JoinRequest, ask joinFunc) (_ *peerv1.JoinResponse, called bool, _ error) {
 	listener, err := c.Simulation.network().ListenTCP(netip.AddrPortFrom(c.Listen, c.ControlPort))
 	if err != nil {
-		return nil, err
+		return nil, false, fmt.Errorf("join the cluster: %w", err)
 	}
-	var answering sync.WaitGroup
-	defer answering.Wait()
-	defer listener.Close()
 	nonce := make([]byte, manager.NonceLen)
 	rand.Read(nonce)
-	answering.Go(func() { answerWith(listener, nonce) })
-	req.Nonce = nonce
-	return ask(ctx, req)
+	var answering sync.WaitGroup
+	answering.Go(func() { called = answerWith(listener, nonce) })
+
+	req.AskSource, req.Nonce = true, nonce
+	res, err := ask(ctx, req)
+	if err == nil && res.Source != "" {
+		req.AskSource = false
+		res, err = ask(ctx, req)
+	}
+	_ = listener.Close() // it has nothing to flush
+	answering.Wait()
+	return res, called, err
 }
 
-// answerWith writes a nonce to each connection, until the listener is closed.
-func answerWith(listener net.Listener, nonce []byte) {
+// answerWith writes a nonce to each connection, until the listener is closed. It reports whether there was one.
+func answerWith(listener net.Listener, nonce []byte) (called bool) {
 	for {
 		conn, err := listener.Accept()
 		if err != nil {
-			return
+			return called
 		}
-		_, _ = conn.Write(nonce) // the manager notices if it does not arrive
+		called = true
+		_ = conn.SetWriteDeadline(time.Now().Add(peer.QuickTimeout)) // it fails only if the connection has ended
+		_, _ = conn.Write(nonce)                                     // the manager notices if it does not arrive
 		_ = conn.Close()
 	}
 }
 
-func hostHas(a netip.Addr) bool {
-	own, _ := net.InterfaceAddrs() // on error, the call back decides
-	return slices.ContainsFunc(own, func(x net.Addr) bool {
-		p, err := netip.ParsePrefix(x.String())
-		return err == nil && p.Addr().Unmap() == a
-	})
+// CalledBack reports whether a manager connected to this host during its join. It is false after a restart.
+func (n *Node) CalledBack() bool {
+	m := n.member.Load()
+	return m != nil && m.calledBack
 }
 
 // awaitHub waits briefly until a new node behind NAT is reachable, because the operator's next command may call it.

@@ -61,6 +61,7 @@ type member struct {
 
 	// create bootstraps the cluster on its first manager; nil = the cluster exists.
 	create      func(context.Context, *manager.Server) (*statev1.Result, error)
+	calledBack  bool          // see Node.CalledBack
 	roleDue     loop.Signal   // check the role
 	earlyDue    loop.Signal   // note the networks
 	hubsDue     loop.Signal   // tell the tunnel of the hubs

@@ -3,26 +3,19 @@ package controlplane
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
-	"syscall"
 	"time"
-
-	"connectrpc.com/connect"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/identity"
 	"github.com/overlayd/overlayd/controlplane/internal/manager"
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
-	"github.com/overlayd/overlayd/controlplane/wire"
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
@@ -142,7 +135,7 @@ func invalid(field, message string) error {
 }
 
 // Join joins the token's cluster through the first manager in remotes (host:port) that answers. The token determines
-// the role. Join also readmits a member that missed a CA rotation.
+// the role. A join that fails leaves no member behind, unless its error says so. Join also readmits a member that missed a CA rotation.
 func (n *Node) Join(ctx context.Context, token string, remotes []string, o Options) (*statev1.Node, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -174,51 +167,67 @@ func (n *Node) Join(ctx context.Context, token string, remotes []string, o Optio
 		Node:               l.wire(n.cfg.vxlanPort(l), nil, statev1.Role_ROLE_UNSPECIFIED),
 		Rules:              n.cfg.rules,
 	}
-	send := func(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.JoinResponse, error) {
-		return joinAny(ctx, n.cfg.Simulation.network(), t, remotes, req)
+	call := newJoinCall(n.cfg.Simulation.network(), t, remotes)
+	res, err := n.askToJoin(ctx, call, l, o, req)
+	if err != nil {
+		return nil, call.undo(key, req, err)
 	}
-	ask := func(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.JoinResponse, error) {
-		return n.cfg.joinThroughNAT(ctx, req, send)
+	creds, err := issuedCredentials(key, l.NodeID, res)
+	if err != nil {
+		return nil, err
+	}
+	l.ClusterID, l.GossipKeys, l.Managers = creds.ClusterID(), res.GossipKeys, peer.ManagersFromWire(res.Managers)
+	l.Joined, l.EarlyNetworks, l.BehindNAT = res.Node.GetIndex(), res.EarlyNetworks, res.Node.GetBehindNat()
+	l.keepRemotes(remotes)
+	if err := n.startJoined(ctx, call, l, creds); err != nil {
+		return nil, err
+	}
+	return res.Node, nil
+}
+
+// askToJoin returns the answer of the manager that has added the new member l to the state.
+func (n *Node) askToJoin(ctx context.Context, call *joinCall, l *local, o Options, req *peerv1.JoinRequest) (*peerv1.JoinResponse, error) {
+	ask := func(ctx context.Context, req *peerv1.JoinRequest) (res *peerv1.JoinResponse, err error) {
+		res, call.calledBack, err = n.cfg.joinListening(ctx, req, call.send)
+		return res, err
 	}
 	res, err := n.cfg.joinOnPort(ctx, l, o, req, ask)
 	if r := peer.Refused(err); r.GetKind() == statev1.Error_KIND_EXISTS && r.Field == nameField && o.Name == "" {
 		// Hosts built from one image may share a hostname. The operator did not choose it, so add a suffix.
 		l.Name = fmt.Sprintf("%.56s-%.6s", l.Name, l.NodeID)
 		req.Node.Name = l.Name
-		res, err = ask(ctx, req)
+		return ask(ctx, req)
 	}
-	if err != nil {
-		return nil, err
-	}
-	creds, err := identity.NewCredentials(key, res.Certificate, res.CaCertificate)
-	if err != nil {
-		return nil, fmt.Errorf("the certificate that the manager issued: %w", err)
-	}
-	creds, _, err = creds.Follow(res.Authorities)
-	if err != nil {
-		return nil, err
-	}
-	if creds.NodeID() != l.NodeID {
-		return nil, fmt.Errorf("the manager issued a certificate for node %s to node %s", creds.NodeID(), l.NodeID)
-	}
-	l.ClusterID, l.GossipKeys, l.Managers = creds.ClusterID(), res.GossipKeys, peer.ManagersFromWire(res.Managers)
-	l.Joined, l.EarlyNetworks, l.BehindNAT = res.Node.GetIndex(), res.EarlyNetworks, res.Node.GetBehindNat()
-	l.keepRemotes(remotes)
+	return res, err
+}
+
+// startJoined starts a membership that the managers list already. If that fails, it takes the node out of the cluster again.
+func (n *Node) startJoined(ctx context.Context, call *joinCall, l *local, creds *identity.Credentials) error {
 	m, err := n.saveIdentity(l, creds)
+	if err == nil {
+		m.calledBack = call.calledBack
+		err = n.start(ctx, m)
+	}
 	if err != nil {
-		return nil, err
+		if err := call.withdraw(creds); err != nil {
+			n.log.Warn("the join failed, and the managers still list this node: run `overlayctl node rm --force` on a manager", "error", err)
+		}
+		return fmt.Errorf("join the cluster: %w", err)
 	}
-	if err := n.start(ctx, m); err != nil {
-		// The managers already list this node and would wait for it.
-		m.withdraw()
-		return nil, fmt.Errorf("join the cluster: %w", err)
+	if m.await(ctx, l.Joined) { // the operator's next command on this node sees the cluster
+		m.awaitHub(ctx)
+		return nil
 	}
-	if !m.await(ctx, l.Joined) { // the operator's next command on this node sees the cluster
-		return nil, fmt.Errorf("this node has joined, but has not received the state of the cluster yet: "+
-			"%w; see `overlayctl cluster status`", cmp.Or(ctx.Err(), errGone))
+	why := cmp.Or(ctx.Err(), errGone)
+	if call.withdraw(creds) != nil { // a member that may yet catch up is better than an entry without a host
+		return fmt.Errorf("this node has joined, but has not received the state of the cluster yet: %w; see `overlayctl cluster status`", why)
 	}
-	m.awaitHub(ctx)
-	return res.Node, nil
+	m.leave()
+	leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), peer.CallTimeout)
+	defer cancel()
+	loop.Until(leaving, time.Millisecond, func() bool { return n.member.Load() != m }) // Run notices
+	return fmt.Errorf("this node has not received the state of the cluster, and has left it again: %w; "+
+		"check that it reaches the addresses that the managers advertise", why)
 }
 
 // rejoin readmits a member that missed a CA rotation. The token authenticates the new CA to the node, and the node to
@@ -240,7 +249,7 @@ func (m *member) rejoin(ctx context.Context, t identity.Token, remotes []string,
 			self.Addresses = append(self.Addresses, a.String())
 		}
 	}
-	res, err := joinAny(ctx, m.peers.Network, t, remotes, &peerv1.JoinRequest{
+	res, err := newJoinCall(m.peers.Network, t, remotes).send(ctx, &peerv1.JoinRequest{
 		TokenSecret:        t.Secret,
 		CertificateRequest: csr,
 		Node:               self,
@@ -282,87 +291,6 @@ func (m *member) rejoin(ctx context.Context, t identity.Token, remotes []string,
 			"`overlayctl cluster ca rotate` on a manager replaces the keys of all nodes", err)
 	}
 	return res.Node, m.creds.registerKey(ctx)
-}
-
-// joinAny tries each manager in turn. It retries while a manager returns a transient error, for example during an
-// election. It verifies the CA in the response against the token.
-func joinAny(
-	ctx context.Context, network *wire.Network, t identity.Token, remotes []string, req *peerv1.JoinRequest,
-) (*peerv1.JoinResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, leaderTimeout+allowanceFor(req))
-	defer cancel()
-	var final error
-	res, err := peer.Retry(ctx, func() (*peerv1.JoinResponse, error) {
-		res, err := joinOnce(ctx, network, t, remotes, req)
-		if !connect.IsWireError(err) {
-			final, err = err, nil // no manager answers, so waiting would only delay the error
-		}
-		return res, err
-	})
-	err = cmp.Or(err, final)
-	if err != nil {
-		return nil, err
-	}
-	return res, t.VerifyCA(res.CaCertificate)
-}
-
-func joinOnce(
-	ctx context.Context, network *wire.Network, t identity.Token, remotes []string, req *peerv1.JoinRequest,
-) (*peerv1.JoinResponse, error) {
-	var errs []error
-	for i, remote := range remotes {
-		if _, _, err := net.SplitHostPort(remote); err != nil {
-			remote = net.JoinHostPort(strings.Trim(remote, "[]"), strconv.Itoa(DefaultControlPort))
-		}
-		timeout := peer.Share(ctx, leaderTimeout, len(remotes)-i) + allowanceFor(req)
-		res, err := peer.Ask(ctx, peer.Dialed(remote, timeout, func(ctx context.Context) (*tls.Conn, error) {
-			return network.Connect(ctx, remote, identity.JoinTLS(t), peer.ProtocolAPI)
-		}), peer.Conn.Join, req)
-		if err == nil {
-			return res, nil
-		}
-		if r, refused := errors.AsType[Refusal](peer.FromWire(err)); refused {
-			return nil, r
-		}
-		err = fmt.Errorf("join through %s: %w", remote, withAdvice(remote, err))
-		if !peer.IsTransient(err) {
-			return nil, err
-		}
-		errs = append(errs, err)
-	}
-	return nil, errors.Join(errs...)
-}
-
-// withAdvice replaces a connection error with advice for the operator.
-func withAdvice(remote string, err error) error {
-	advice := ""
-	host, _, _ := net.SplitHostPort(remote)
-	var name *net.DNSError
-	switch {
-	case errors.As(err, &name):
-		advice = fmt.Sprintf("the name %s cannot be resolved: give the address", host)
-	case errors.Is(err, syscall.ECONNREFUSED):
-		advice = fmt.Sprintf("nothing listens there: the port is %d unless that host's configuration says otherwise, "+
-			"and `overlayctl init` has to have run there", DefaultControlPort)
-	case errors.Is(err, identity.ErrOtherRole):
-		advice = "that host is a worker: join through a manager, which `overlayctl node ls` there lists"
-	case connect.CodeOf(err) == connect.CodeDeadlineExceeded && !connect.IsWireError(err):
-		advice = "it does not answer: is its control port, TCP, open in the firewalls?"
-	default:
-		return err
-	}
-	return connect.NewError(connect.CodeOf(err), errors.New(advice))
-}
-
-// withdraw tries to remove this node from the cluster after a failed join.
-func (m *member) withdraw() {
-	ctx, cancel := context.WithTimeout(context.Background(), peer.CallTimeout)
-	defer cancel()
-	req := &peerv1.ProposeRequest{Command: manager.RemoveNode(m.self.ID, true)}
-	manager.Complete(req.Command)
-	if _, err := peer.Ask(ctx, m.peers.AnyManager(peer.CallTimeout), peer.Conn.Propose, req); err != nil {
-		m.log.Warn("the join failed, and the managers still list this node: run `overlayctl node rm --force` on a manager", "error", err)
-	}
 }
 
 // Leave removes this node from its cluster and deletes its keys. It fails if the node has endpoints or is needed for

@@ -149,7 +149,11 @@ func (c *Cluster) Join(_ context.Context, req *overlaydv1.JoinRequest) (*overlay
 		role = api.RoleManager
 	}
 	n := c.addSelf(req.Name, role, req.Advertise)
-	return &overlaydv1.JoinResponse{ClusterId: c.c.ID, Node: proto.CloneOf(n)}, nil
+	res := &overlaydv1.JoinResponse{ClusterId: c.c.ID, Node: proto.CloneOf(n)}
+	if req.WaitMs > 0 {
+		res.PathConfirmed = new(true)
+	}
+	return res, nil
 }
 
 // Leave implements api.Membership.

@@ -54,6 +54,7 @@ type Manager struct {
 	// EarlyNetworks returns the IDs of the networks that existed before cluster version 4, for hosts that join.
 	EarlyNetworks func() []string
 	RetiredTokens RetiredTokens // may be nil
+	Uncallable    Uncallable
 
 	server atomic.Pointer[Server]
 	stream atomic.Pointer[streamLayer] // takes incoming Raft connections; set before server, and cleared after it

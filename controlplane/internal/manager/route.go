@@ -182,9 +182,10 @@ func (s *Server) decide(ctx context.Context, req *peerv1.ProposeRequest) (*state
 // version or an operator finishes the upgrade. Until then every node can be downgraded.
 func (s *Server) raiseVersion(ctx context.Context, req *peerv1.ProposeRequest) error {
 	version := req.Command.Version
+	s.m.noteMark(req)
 	for attempt := 1; s.Store.Rules() < version; attempt++ {
 		nodes := s.Store.Nodes()
-		if err := s.peers.RequireVersion(ctx, mustConfirm(nodes, req), version); err != nil {
+		if err := s.m.requireVersion(ctx, nodes, version); err != nil {
 			return err
 		}
 		newest := uint64(0)

@@ -123,7 +123,7 @@ func (m *Manager) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 		return nil, peer.Errorf(connect.CodeInvalidArgument, "node: is missing")
 	}
 	node.Role, node.PublicKey, node.Availability, node.Joined = role, key, statev1.Availability_AVAILABILITY_ACTIVE, nil
-	old, port, source := s.Store.Node(node.Id), uint32(m.Peers.Self.VXLANPort), m.unexpectedSource(ctx, req)
+	old, port, source := s.Store.Node(node.Id), uint32(m.Peers.Self.VXLANPort), m.joinSource(ctx, req)
 	node.Relay = old.GetRelay() // the host does not choose it
 	switch {
 	case old != nil: // the node missed a CA rotation
@@ -137,13 +137,16 @@ func (m *Manager) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 	case node.VxlanPort != port:
 		return nil, peer.ToWire(peer.Refusef("the cluster uses UDP port %d for VXLAN, and overlayd on the host that joins uses %d: "+
 			"set underlay.port to %[1]d in its configuration, and restart it", port, node.VxlanPort))
-	case req.AskSource && source.IsValid(): // the host asks again, with a nonce unless it has that address
+	case m.needsSecondRequest(ctx, req, source):
 		return &peerv1.JoinResponse{CaCertificate: secrets.CaCertificate, Source: source.String()}, nil
 	default:
 		node.BehindNat = m.joinsBehindNAT(ctx, s, req, source)
 		if err := m.admit(node, source); err != nil {
 			return nil, peer.ToWire(peer.Refusef("%v", err))
 		}
+	}
+	if err := ctx.Err(); err != nil { // the host has given up during the test
+		return nil, err
 	}
 	res, err := m.proposeNode(ctx, s, node, req.Rules)
 	if err != nil {
@@ -161,15 +164,21 @@ func (m *Manager) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 	}, nil
 }
 
-// admit asks Admit about the addresses to which this manager would send a new node's traffic.
+// admit asks Admit about the addresses to which this manager would send a new node's traffic. It clears the mark of a node whose source
+// is refused, because its advertised addresses may work once a firewall is open.
 func (m *Manager) admit(node *statev1.Node, source netip.Addr) error {
 	if m.Admit == nil {
 		return nil
 	}
-	if node.BehindNat {
-		return m.Admit([]netip.Addr{source})
+	if !node.BehindNat {
+		return m.Admit(askedAddresses(node))
 	}
-	return m.Admit(askedAddresses(node))
+	err := m.Admit([]netip.Addr{source})
+	if err != nil && m.Admit(askedAddresses(node)) == nil {
+		node.BehindNat = false
+		return nil
+	}
+	return err
 }
 
 // roleOfToken returns the role that a join token grants.
@@ -192,7 +201,7 @@ func roleOfToken(secrets *statev1.Secrets, token identity.Token) (statev1.Role, 
 func (m *Manager) proposeNode(ctx context.Context, s *Server, node *statev1.Node, supported uint32) (*peerv1.ProposeResponse, error) {
 	add := addNode(node)
 	if v := s.Store.VersionFor(add); v > s.Store.Rules() && v <= min(supported, m.Peers.Self.Version) { // the state refuses an older host
-		if err := m.Peers.RequireVersion(ctx, s.Store.Nodes(), v); err != nil {
+		if err := m.requireVersion(ctx, s.Store.Nodes(), v); err != nil {
 			why := "an address of the joining host is in the subnet of a Swarm's network"
 			if node.BehindNat {
 				why = "the joining host is behind NAT"

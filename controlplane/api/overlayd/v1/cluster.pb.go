@@ -337,12 +337,14 @@ func (x *JoinTokens) GetRemotes() []string {
 }
 
 type JoinRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Token         string                 `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`         // secret
-	Remotes       []string               `protobuf:"bytes,2,rep,name=remotes,proto3" json:"remotes,omitempty"`     // managers to join through, as host:port, tried in this order
-	Advertise     []string               `protobuf:"bytes,3,rep,name=advertise,proto3" json:"advertise,omitempty"` // as in InitRequest
-	Name          string                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`           // as in InitRequest
-	Underlay      []string               `protobuf:"bytes,5,rep,name=underlay,proto3" json:"underlay,omitempty"`   // as in InitRequest
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Token     string                 `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`         // secret
+	Remotes   []string               `protobuf:"bytes,2,rep,name=remotes,proto3" json:"remotes,omitempty"`     // managers to join through, as host:port, tried in this order
+	Advertise []string               `protobuf:"bytes,3,rep,name=advertise,proto3" json:"advertise,omitempty"` // as in InitRequest
+	Name      string                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`           // as in InitRequest
+	Underlay  []string               `protobuf:"bytes,5,rep,name=underlay,proto3" json:"underlay,omitempty"`   // as in InitRequest
+	// If no path probe to another node is answered within this time, the join fails and a new node leaves again. 0 = only warn.
+	WaitMs        uint32 `protobuf:"varint,6,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -412,11 +414,19 @@ func (x *JoinRequest) GetUnderlay() []string {
 	return nil
 }
 
+func (x *JoinRequest) GetWaitMs() uint32 {
+	if x != nil {
+		return x.WaitMs
+	}
+	return 0
+}
+
 type JoinResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	Node          *Node                  `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`         // the local node
-	Warnings      []string               `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"` // non-fatal problems, such as unencrypted networks that cross the internet
+	Node          *Node                  `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`                                               // the local node
+	Warnings      []string               `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`                                       // non-fatal problems, such as unencrypted networks that cross the internet
+	PathConfirmed *bool                  `protobuf:"varint,4,opt,name=path_confirmed,json=pathConfirmed,proto3,oneof" json:"path_confirmed,omitempty"` // set only in answer to wait_ms, which earlier releases ignore
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -470,6 +480,13 @@ func (x *JoinResponse) GetWarnings() []string {
 		return x.Warnings
 	}
 	return nil
+}
+
+func (x *JoinResponse) GetPathConfirmed() bool {
+	if x != nil && x.PathConfirmed != nil {
+		return *x.PathConfirmed
+	}
+	return false
 }
 
 type LeaveRequest struct {
@@ -3777,18 +3794,21 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"JoinTokens\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x18\n" +
 	"\amanager\x18\x02 \x01(\tR\amanager\x12\x18\n" +
-	"\aremotes\x18\x03 \x03(\tR\aremotes\"\x8b\x01\n" +
+	"\aremotes\x18\x03 \x03(\tR\aremotes\"\xa4\x01\n" +
 	"\vJoinRequest\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x18\n" +
 	"\aremotes\x18\x02 \x03(\tR\aremotes\x12\x1c\n" +
 	"\tadvertise\x18\x03 \x03(\tR\tadvertise\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x1a\n" +
-	"\bunderlay\x18\x05 \x03(\tR\bunderlay\"p\n" +
+	"\bunderlay\x18\x05 \x03(\tR\bunderlay\x12\x17\n" +
+	"\await_ms\x18\x06 \x01(\rR\x06waitMs\"\xaf\x01\n" +
 	"\fJoinResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12%\n" +
 	"\x04node\x18\x02 \x01(\v2\x11.overlayd.v1.NodeR\x04node\x12\x1a\n" +
-	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"M\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\x12*\n" +
+	"\x0epath_confirmed\x18\x04 \x01(\bH\x00R\rpathConfirmed\x88\x01\x01B\x11\n" +
+	"\x0f_path_confirmed\"M\n" +
 	"\fLeaveRequest\x12\x14\n" +
 	"\x05force\x18\x01 \x01(\bR\x05force\x12'\n" +
 	"\x0fdestroy_cluster\x18\x02 \x01(\bR\x0edestroyCluster\"\x0f\n" +
@@ -4248,6 +4268,7 @@ func file_overlayd_v1_cluster_proto_init() {
 	}
 	file_overlayd_v1_authority_proto_init()
 	file_overlayd_v1_events_proto_init()
+	file_overlayd_v1_cluster_proto_msgTypes[5].OneofWrappers = []any{}
 	file_overlayd_v1_cluster_proto_msgTypes[17].OneofWrappers = []any{}
 	file_overlayd_v1_cluster_proto_msgTypes[23].OneofWrappers = []any{}
 	file_overlayd_v1_cluster_proto_msgTypes[28].OneofWrappers = []any{}

@@ -30,7 +30,7 @@ type JoinRequest struct {
 	Node               *v1.Node               `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`                                                       // ID, name, addresses and ports; the role comes from the token
 	Rules              uint32                 `protobuf:"varint,4,opt,name=rules,proto3" json:"rules,omitempty"`                                                    // highest cluster version that the host supports; 0 = 1
 	AnyVxlanPort       bool                   `protobuf:"varint,5,opt,name=any_vxlan_port,json=anyVxlanPort,proto3" json:"any_vxlan_port,omitempty"`                // the host can switch to the cluster's port, if that is not the one in node
-	AskSource          bool                   `protobuf:"varint,6,opt,name=ask_source,json=askSource,proto3" json:"ask_source,omitempty"`                           // the host wants to know its source address before it joins, if it does not advertise that one
+	AskSource          bool                   `protobuf:"varint,6,opt,name=ask_source,json=askSource,proto3" json:"ask_source,omitempty"`                           // the host wants to ask again if it does not advertise its source address, or a first call back fails
 	// The host writes these 16 bytes to each connection to its control port. If the manager cannot read them, the host is behind NAT.
 	Nonce         []byte `protobuf:"bytes,7,opt,name=nonce,proto3" json:"nonce,omitempty"`
 	unknownFields protoimpl.UnknownFields
