@@ -11,6 +11,7 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
 	"github.com/overlayd/overlayd/dataplane/seal"
 )
@@ -31,6 +32,19 @@ func (n *Node) OpenSealed(f SealOpener) { register(&n.handlers, f) }
 // SealKey requests a key for encrypting traffic to the node with the given ID. askBack makes that node request a key
 // for the other direction.
 func (n *Node) SealKey(ctx context.Context, node string, askBack bool) (seal.Key, error) {
+	return n.fetchSealKey(node, askBack, func(c *peer.Client, to *statev1.Node, req *sealRequest) (*sealResponse, error) {
+		return peer.Ask(ctx, c.Node(to, peer.CallTimeout), peer.Conn.GetSealKey, req)
+	})
+}
+
+type (
+	sealRequest  = peerv1.GetSealKeyRequest
+	sealResponse = peerv1.GetSealKeyResponse
+	// sealTransport takes a request to a node. It must verify that node's certificate.
+	sealTransport func(c *peer.Client, to *statev1.Node, req *sealRequest) (*sealResponse, error)
+)
+
+func (n *Node) fetchSealKey(node string, askBack bool, ask sealTransport) (seal.Key, error) {
 	m, err := n.current()
 	if err != nil {
 		return seal.Key{}, err
@@ -44,10 +58,7 @@ func (n *Node) SealKey(ctx context.Context, node string, askBack bool) (seal.Key
 			"this node renews it as soon as a manager answers; compare the clocks", c.NotBefore(), c.NotAfter())
 	}
 	random := newSealRandom()
-	res, err := peer.Ask(ctx, m.peers.Node(other, peer.CallTimeout), peer.Conn.GetSealKey, &peerv1.GetSealKeyRequest{
-		Random:  random,
-		AskBack: askBack,
-	})
+	res, err := ask(m.peers, other, &sealRequest{Random: random, AskBack: askBack})
 	if connect.CodeOf(err) == connect.CodeUnimplemented {
 		return seal.Key{}, errors.New("it runs a release that does not know encrypted networks: upgrade overlayd there to 0.2.0 or later")
 	}
@@ -81,8 +92,12 @@ func newSealIndex() uint32 {
 }
 
 func (s services) GetSealKey(ctx context.Context, req *peerv1.GetSealKeyRequest) (*peerv1.GetSealKeyResponse, error) {
-	self, from := s.peers.Self, peer.CallerOf(ctx).NodeID
-	open, err := handler[SealOpener](s.handlers, connect.CodeUnavailable, "this node does not forward for the cluster yet")
+	return issueSealKey(s.handlers, s.peers.Self, peer.CallerOf(ctx).NodeID, req)
+}
+
+// issueSealKey installs a key for an authenticated member.
+func issueSealKey(handlers *registry, self peer.Self, from string, req *sealRequest) (*sealResponse, error) {
+	open, err := handler[SealOpener](handlers, connect.CodeUnavailable, "this node does not forward for the cluster yet")
 	if err != nil {
 		return nil, err
 	}

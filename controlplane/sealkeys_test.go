@@ -4,12 +4,14 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"net"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"connectrpc.com/connect"
+	"google.golang.org/protobuf/encoding/protodelim"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
@@ -103,6 +105,14 @@ func TestSealKeys(t *testing.T) {
 			t.Error("the receiver does not learn whether it is to ask as well")
 		}
 
+		if k, refusal, err := b.sealKeyOver(c); err != nil || !ofC.has(b.id(), k) || !ofC.back[b.id()] {
+			t.Errorf("no key on another connection: %v, %v", refusal, err)
+		}
+		toSelf, _ := b.servesSealKey()
+		if _, err := b.SealKeyOver(toSelf, c.id(), false); !errors.Is(err, identity.ErrOtherNode) {
+			t.Errorf("another node answers on the connection: %v", err)
+		}
+
 		refusal := errors.New("no more keys")
 		c.OpenSealed(func(string, seal.Key, bool) error { return refusal })
 		if _, err := b.SealKey(b.ctx(), c.id(), false); err == nil || !strings.Contains(err.Error(), refusal.Error()) {
@@ -128,6 +138,20 @@ func TestSealKeys(t *testing.T) {
 		if _, err := c.SealKey(c.ctx(), b.id(), false); err == nil || !strings.Contains(err.Error(), "certificate") {
 			t.Errorf("a key of a node with an overdue certificate: %v", err)
 		}
+		if _, _, err := b.sealKeyOver(c); err == nil {
+			t.Error("a node with an overdue certificate asks on another connection")
+		}
+		if _, _, err := c.sealKeyOver(b); err == nil {
+			t.Error("a node with an overdue certificate gives a key on another connection")
+		}
+		for name, cfg := range map[string]*tls.Config{
+			"not valid now":  creds.ClientTLS(identity.Expect{}),
+			"no certificate": b.member.Load().peers.AnonymousTLS(identity.Expect{}),
+		} {
+			if err := c.serveUnchecked(cfg); err == nil || !strings.Contains(err.Error(), name) {
+				t.Errorf("%s: a request on another connection ends with: %v", name, err)
+			}
+		}
 		creds.Store(good)
 
 		// A removed node gets no key, although its certificate is still valid.
@@ -142,10 +166,36 @@ func TestSealKeys(t *testing.T) {
 		if _, err := c.SealKey(c.ctx(), b.id(), false); err == nil {
 			t.Error("a node that was removed gives a key")
 		}
+		if _, refusal, err := b.sealKeyOver(c); err == nil || refusal == nil || !strings.Contains(refusal.Error(), "not a member") {
+			t.Errorf("a node that was removed asks on another connection: %v, %v", refusal, err)
+		}
 		if len(ofC.keys) > 0 {
 			t.Errorf("keys were taken up for %v", ofC.keys)
 		}
 	})
+}
+
+// servesSealKey returns a connection to ServeSealKey, and that method's result.
+func (h *host) servesSealKey() (net.Conn, <-chan error) {
+	near, far := net.Pipe()
+	_ = errors.Join(near.SetDeadline(time.Now().Add(time.Second)), far.SetDeadline(time.Now().Add(time.Second))) // a pipe has no buffer
+	served := make(chan error, 1)
+	go func() { served <- h.ServeSealKey(far) }()
+	return near, served
+}
+
+func (h *host) sealKeyOver(to *host) (k seal.Key, refusal, err error) {
+	conn, served := to.servesSealKey()
+	k, err = h.SealKeyOver(conn, to.id(), true)
+	return k, <-served, err
+}
+
+// serveUnchecked returns what ServeSealKey says to a client that skips its own checks.
+func (h *host) serveUnchecked(cfg *tls.Config) error {
+	conn, served := h.servesSealKey()
+	cfg.NextProtos = []string{protocolSealKey}
+	_, _ = protodelim.MarshalTo(tls.Client(conn, cfg), &sealRequest{Random: newSealRandom()})
+	return <-served
 }
 
 // askSealKey requests a key without the client-side checks.

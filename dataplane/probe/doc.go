@@ -6,7 +6,7 @@
 //	 0      0: the I flag (RFC 7348, section 5) is clear, and a VXLAN datagram without it is discarded
 //	 1..7   6f 76 6c 70 72 62 31: reserved in a VXLAN header, whose receiver ignores them
 //	 8      type: 1 probe, 2 acknowledgement, 3 train request, 4 test, 5 test answer, 6 rekey request, 7 withdrawal,
-//	        8 request for a location, 9 location
+//	        8 request for a location, 9 location, 10 parcel
 //	 9      0; in an acknowledgement the sum of 2 if both ends reassemble split datagrams, and 4 if the probe asked for that and came
 //	        by a TLS connection
 //	10..11  size of the outer IP packet with its IP header, as a probe was sent or as it arrived
@@ -23,6 +23,8 @@
 //
 //	72..87  subject: the address that identifies the node in question
 //	88..89  in a location, the subject's outside port
+//
+// A parcel has the address that identifies its receiver in bytes 72..87, and then its content.
 //
 // A test and its answer can also be wrapped in a VXLAN frame with VNI 0, to detect an underlay that treats real VXLAN
 // differently.

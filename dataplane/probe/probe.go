@@ -16,6 +16,9 @@ const Len = 72
 // LocationLen is the length in bytes of a Locate or Location message.
 const LocationLen = offPort + 2
 
+// ParcelLen is the length in bytes of a Parcel without its content.
+const ParcelLen = offPort
+
 // MaxLen is the length in bytes of the longest payload of a UDP datagram.
 const MaxLen = header.MaxIPPacket - header.UDPLen
 
@@ -64,6 +67,9 @@ const (
 	Location   Type = 9 // answers it, and tells the other node where the asking one is
 )
 
+// Parcel carries opaque bytes to one node. Releases up to 0.6.0 ignore it as malformed.
+const Parcel Type = 10
+
 func (t Type) String() string {
 	switch t {
 	case Probe:
@@ -84,6 +90,8 @@ func (t Type) String() string {
 		return "request for a location"
 	case Location:
 		return "location"
+	case Parcel:
+		return "parcel"
 	default:
 		return fmt.Sprintf("Type(%d)", uint8(t))
 	}
@@ -106,6 +114,7 @@ type Message struct {
 	TLS     bool
 	Subject netip.Addr // Locate and Location only: identifies the node in question, which the hub sees at Observed and Port
 	Port    uint16
+	Content string // Parcel only; its Subject identifies the receiver
 }
 
 // Errors returned by Parse.
@@ -134,11 +143,14 @@ func QuotedNonce(quoted []byte) (nonce uint64, ok bool) {
 }
 
 // Append encodes m as a datagram of length bytes, authenticates it with the first key and appends it to dst. length is
-// clamped between Len and MaxLen, and ignored for Locate and Location.
+// clamped between Len and MaxLen, and ignored for Locate, Location and Parcel.
 func (k Keys) Append(dst []byte, m Message, length int) []byte {
 	length = min(max(length, Len), MaxLen)
 	if m.Type.locates() {
 		length = LocationLen
+	}
+	if m.Type == Parcel {
+		length = ParcelLen + len(m.Content)
 	}
 	start := len(dst)
 	dst = append(dst, make([]byte, length)...)
@@ -165,6 +177,9 @@ func (k Keys) sign(b []byte, m *Message) {
 	case m.Type.locates():
 		putAddr(b[offSubject:offPort], m.Subject)
 		binary.BigEndian.PutUint16(b[offPort:], m.Port)
+	case m.Type == Parcel:
+		putAddr(b[offSubject:ParcelLen], m.Subject)
+		copy(b[ParcelLen:], m.Content)
 	}
 	tag := key.tag(b)
 	copy(b[offTag:], tag[:])
@@ -199,8 +214,8 @@ func (k Keys) Parse(datagram []byte) (Message, error) {
 	}
 	t := Type(datagram[offType])
 	fixed := t == Ack || t == Trains || t == Rekey || t == Withdrawal
-	unknown := t < Probe || t > Location
-	wrongLength := fixed && len(datagram) != Len || t.locates() && len(datagram) != LocationLen
+	unknown := t < Probe || t > Parcel
+	wrongLength := fixed && len(datagram) != Len || t.locates() && len(datagram) != LocationLen || t == Parcel && len(datagram) < ParcelLen
 	ackFlags := datagram[offAckFlags]
 	wrongFlags := ackFlags != 0 && (t != Ack || ackFlags&^flagsOfAck != 0)
 	wrongShape := shape != ShapePlain && t != Test && t != Answer
@@ -231,6 +246,8 @@ func (k Keys) Parse(datagram []byte) (Message, error) {
 		m.Reassembles, m.TLS = ackFlags&flagReassembles != 0, ackFlags&flagTLS != 0
 	case t.locates():
 		m.Subject, m.Port = getAddr(datagram[offSubject:offPort]), binary.BigEndian.Uint16(datagram[offPort:])
+	case t == Parcel:
+		m.Subject, m.Content = getAddr(datagram[offSubject:ParcelLen]), string(datagram[ParcelLen:])
 	}
 	return m, nil
 }

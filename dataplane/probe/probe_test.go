@@ -177,7 +177,7 @@ func TestErrors(t *testing.T) {
 		{"endless", make([]byte, MaxLen+1), ErrNotProbe},
 		{"too long", append(bytes.Clone(good), make([]byte, MaxLen)...), ErrTruncated},
 		{"type 0", sealed(Message{}, 100), ErrType},
-		{"a type above the last", sealed(Message{Type: Location + 1}, Len), ErrType},
+		{"a type above the last", sealed(Message{Type: Parcel + 1}, Len), ErrType},
 		{"a padded invitation", sealed(Message{Type: Trains}, 100), ErrType},
 		{"a padded withdrawal", sealed(Message{Type: Withdrawal}, 100), ErrType},
 		{"a padded request for a key", sealed(Message{Type: Rekey}, 100), ErrType},
@@ -208,7 +208,7 @@ func TestQuotedNonce(t *testing.T) {
 }
 
 func TestType(t *testing.T) {
-	for want, typ := range map[string]Type{"probe": Probe, "acknowledgement": Ack, "invitation": Trains, "withdrawal": Withdrawal, "request for a key": Rekey, "location": Location, "Type(10)": 10} {
+	for want, typ := range map[string]Type{"probe": Probe, "acknowledgement": Ack, "invitation": Trains, "withdrawal": Withdrawal, "request for a key": Rekey, "location": Location, "parcel": Parcel, "Type(99)": 99} {
 		if typ.String() != want {
 			t.Errorf("%v, want %s", typ, want)
 		}

@@ -37,7 +37,8 @@
 // # Control messages
 //
 // Probes are the authenticated channel between VTEPs, so they also carry messages unrelated to paths: rekey requests
-// for encrypted networks (Prober.Rekey, Prober.Keyless), and train requests, which overlayd ignores (deprecated.go).
+// for encrypted networks (Prober.Rekey, Prober.Keyless), parcels between nodes (parcel.go), and train requests, which
+// overlayd ignores (deprecated.go).
 //
 // # Concurrency
 //

@@ -35,6 +35,7 @@ type news struct {
 	trainRequests []probe.Message // for Config.Invited
 	rekeyed       []uint64        // nonces for Config.Rekeyed and Config.Replayed
 	keyless       []netip.Addr    // for Config.Keyless
+	parcels       []parcel        // for the function of OnParcel
 	changes       []Choice        // for Config.Changed
 	liveness      bool            // the Liveness of a peer has changed
 }

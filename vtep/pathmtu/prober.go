@@ -7,6 +7,7 @@ import (
 	"errors"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -24,6 +25,8 @@ type Prober struct {
 	cfg   Config
 	queue queue
 	wake  loop.Signal // of Run
+
+	onParcel atomic.Pointer[func(peer netip.Addr, content []byte)]
 
 	mu      sync.Mutex
 	engine  *engine // only Run writes it, with mu held, so Run may read it without mu
@@ -46,6 +49,7 @@ type requests struct {
 	setHubs       bool
 	routesChanged bool
 	control       []outgoing
+	parcels       []parcel
 	tests         []testRequest
 	checks        []netip.Addr
 
@@ -115,6 +119,7 @@ func (p *Prober) step() (now, next time.Time) {
 	}
 	p.mu.Unlock()
 	p.engine.news.tellRequests(&p.cfg)
+	p.deliverParcels()
 	p.lookUp(now) // of addresses that were observed just now
 
 	// Repeat this when the host refuses a size, because that decides the next one to try.
@@ -157,6 +162,9 @@ func (p *Prober) applyRequests(now time.Time) {
 	p.engine.wantChecks(a.checks)
 	for _, o := range a.control {
 		p.engine.sendControl(o)
+	}
+	for _, parcel := range a.parcels {
+		p.engine.sendParcel(parcel)
 	}
 	for _, r := range a.tests {
 		p.engine.tester.start(now, r)

@@ -119,6 +119,8 @@ func (e *engine) dispatch(now time.Time, in *received) {
 		e.receiveLocate(now, &in.Message)
 	case t == probe.Location:
 		e.receiveLocation(now, &in.Message)
+	case t == probe.Parcel:
+		e.receiveParcel(&in.Message)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/overlayd/overlayd/cmd/internal/agent/keyexchange/stream"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/controlplane"
@@ -59,6 +60,9 @@ type Exchange struct {
 
 	wanted atomic.Pointer[[]netip.Addr] // the VTEP's latest list of peers that need a key
 
+	streams *stream.Mux
+	paths   atomic.Pointer[pathVTEP] // carries the streams; nil = nothing does
+
 	mu    sync.Mutex
 	vtep  VTEP                // nil while there is none
 	peers map[string]*keyPeer // by ID: all nodes that the VTEP knows
@@ -69,17 +73,41 @@ type keyPeer struct {
 	name    string
 	address netip.Addr // its identifying address
 	given   bool       // it has a key from this node
-	asking  bool
-	wanted  time.Time // when the VTEP last needed its key
-	due     time.Time // time of the next request; zero = none
+	request *request   // nil = no key is being fetched
+	asking  bool       // a call is under way
+	wanted  time.Time  // when the VTEP last needed its key
+	due     time.Time  // time of the next request; zero = none
 	retry   loop.Backoff
 	problem string    // why the last request failed, or ""
 	since   time.Time // when the problem began
 }
 
+// needsKey reports whether the node has to ask this one for a key too.
+func (p *keyPeer) needsKey(keyless func() map[netip.Addr]bool) bool {
+	return !p.given || keyless()[p.address]
+}
+
+// request comprises all attempts to get one key. It lasts until one succeeds, or the key is no longer needed.
+type request struct {
+	id     string // of the node
+	peer   *keyPeer
+	ctx    context.Context
+	cancel context.CancelFunc
+}
+
+// endRequest stops all attempts. Their results are ignored, so that an older key never replaces a newer one.
+func (p *keyPeer) endRequest() {
+	if p.request != nil {
+		p.request.cancel()
+	}
+	p.request, p.asking, p.due, p.problem = nil, false, time.Time{}, ""
+	p.retry.Reset()
+}
+
 // New returns an Exchange without a VTEP.
 func New(cp Cluster, log *slog.Logger) *Exchange {
 	r := &Exchange{cp: cp, log: log, wake: loop.NewSignal(), peers: map[string]*keyPeer{}}
+	r.streams = stream.New(r.sendSegment)
 	cp.OpenSealed(r.open)
 	return r
 }
@@ -87,8 +115,13 @@ func New(cp Cluster, log *slog.Logger) *Exchange {
 // Use sets the VTEP that gets the keys; nil means none.
 func (r *Exchange) Use(s VTEP) {
 	r.mu.Lock()
+	for _, p := range r.peers {
+		p.endRequest()
+		r.streams.Forget(p.address)
+	}
 	r.vtep, r.peers = s, map[string]*keyPeer{}
 	r.mu.Unlock()
+	r.usePaths(s)
 	if s != nil {
 		s.OnKeysWanted(r.want)
 	}
@@ -119,6 +152,8 @@ func (r *Exchange) drop(id string) {
 		return
 	}
 	delete(r.peers, id)
+	p.endRequest()
+	r.streams.Forget(p.address)
 	if r.vtep != nil {
 		r.vtep.ForgetKeys(p.address)
 	}
@@ -180,21 +215,30 @@ func (r *Exchange) Run(ctx context.Context) {
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	slots := semaphore.NewWeighted(keysAtOnce)
+	call := func(q *request, askBack bool) {
+		if slots.Acquire(q.ctx, 1) != nil {
+			return // the request has ended
+		}
+		defer slots.Release(1)
+		k, err := r.cp.SealKey(q.ctx, q.id, askBack)
+		r.end(q, k, err)
+	}
+	asking.Go(func() { r.servePaths(ctx) })
 	loop.Run(ctx, r.wake, func() time.Duration {
 		return r.begin(func(id string, p *keyPeer, askBack bool) {
-			asking.Go(func() {
-				if slots.Acquire(ctx, 1) != nil {
-					return // ctx has ended
-				}
-				defer slots.Release(1)
-				k, err := r.cp.SealKey(ctx, id, askBack)
-				r.end(id, p, k, err)
-			})
+			q := p.request
+			if q == nil {
+				q = &request{id: id, peer: p}
+				q.ctx, q.cancel = context.WithCancel(ctx)
+				p.request = q
+				asking.Go(func() { r.askOverPath(q) })
+			}
+			asking.Go(func() { call(q, askBack) })
 		})
 	})
 }
 
-// begin calls ask for each node that is due, and returns the time until the next one.
+// begin calls ask for each node that is due, and returns the time until the next one. ask runs with r.mu held.
 func (r *Exchange) begin(ask func(id string, p *keyPeer, askBack bool)) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -211,12 +255,11 @@ func (r *Exchange) begin(ask func(id string, p *keyPeer, askBack bool)) time.Dur
 		}
 		p.due = time.Time{}
 		if time.Since(p.wanted) > stillWanted {
-			p.retry.Reset()
-			p.problem = ""
+			p.endRequest()
 			continue
 		}
 		p.asking = true
-		ask(id, p, !p.given || keyless()[p.address])
+		ask(id, p, p.needsKey(keyless))
 	}
 	return next
 }
@@ -233,11 +276,12 @@ func (r *Exchange) keyless() map[netip.Addr]bool {
 }
 
 // end handles the answer of a node.
-func (r *Exchange) end(id string, p *keyPeer, k seal.Key, err error) {
+func (r *Exchange) end(q *request, k seal.Key, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.peers[id] != p || r.vtep == nil {
-		return // the node was removed or changed its address meanwhile
+	p := q.peer
+	if p.request != q || r.vtep == nil {
+		return // another attempt has won, or the node was removed or changed its address meanwhile
 	}
 	p.asking = false
 	if err == nil {
@@ -247,8 +291,7 @@ func (r *Exchange) end(id string, p *keyPeer, k seal.Key, err error) {
 		if p.problem != "" {
 			r.log.Info("a node gives keys for encrypted networks again", "peer", p.name)
 		}
-		p.retry.Reset()
-		p.problem = ""
+		p.endRequest()
 		return
 	}
 	if p.problem == "" {
