@@ -39,6 +39,8 @@ type Options struct {
 	// set and Config.VXLANPort is not, the node adopts the port of the cluster that it joins or restores: see
 	// Node.VXLANPort.
 	CheckVXLANPort func(port uint16) error
+	// EncryptNetworks is the setting of the cluster that Init creates. It needs cluster version 8, and so does a name in Choice.
+	EncryptNetworks bool
 }
 
 // Choice records how a node's addresses were selected, so that the selection can be repeated when the host's addresses
@@ -50,6 +52,14 @@ type Choice struct {
 
 	Names    []string     `json:"names,omitempty"`    // DNS names that the operator has configured
 	Resolved []netip.Addr `json:"resolved,omitempty"` // the part of Stated that Names last resolved to
+}
+
+// Name returns the DNS name by which other nodes look for this one, or "".
+func (c Choice) Name() string {
+	if len(c.Names) == 0 {
+		return ""
+	}
+	return c.Names[0]
 }
 
 // Tokens holds the join tokens. Keep them secret.
@@ -86,6 +96,10 @@ func (n *Node) Init(ctx context.Context, o Options) (Tokens, error) {
 		ClusterId: l.ClusterID,
 		Node:      l.wire(m.self.VXLANPort, m.creds.Load(), statev1.Role_ROLE_MANAGER),
 		Secrets:   secrets,
+	}
+	boot.Node.DnsName = o.Choice.Name()
+	if o.EncryptNetworks {
+		boot.Settings = &statev1.Settings{EncryptNetworks: true}
 	}
 	m.create = func(ctx context.Context, s *manager.Server) (*statev1.Result, error) {
 		return s.Propose(ctx, &statev1.Command{

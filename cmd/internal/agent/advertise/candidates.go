@@ -154,15 +154,16 @@ func wanted(host Host, c controlplane.Choice, now, managers []netip.Addr) ([]net
 	lacks := false
 	for _, a := range c.Stated {
 		_, has := host.HasAddress(a)
-		known := slices.Contains(now, a)
-		lacks = lacks || has && !known
+		known, resolved := slices.Contains(now, a), slices.Contains(c.Resolved, a)
+		lacks = lacks || (has || resolved) && !known
 		if has {
 			out = append(out, a)
-		} else if known {
+		} else if known || resolved {
 			elsewhere = append(elsewhere, a)
 		}
 	}
-	if !lacks {
+	nameHasLeft := len(c.Names) > 0 && slices.ContainsFunc(now, func(a netip.Addr) bool { return !slices.Contains(c.Stated, a) })
+	if !lacks && !nameHasLeft {
 		return now, nil
 	}
 	return append(out, elsewhere...), nil

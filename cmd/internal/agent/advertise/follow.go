@@ -4,14 +4,17 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/netip"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/internal/diagnosis/health"
+	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
@@ -46,8 +49,9 @@ var (
 type movable interface{ Readdressed([]netip.Addr) }
 
 // Addresses keeps the addresses of this node in the cluster up to date. If they were derived and change, it moves the
-// VTEP to the new ones and tells the managers. If the operator has set them, it logs once when one is gone. It also
-// claims an address again that this host has, and that the managers gave to another node while this one was away.
+// VTEP to the new ones and tells the managers. So it does if a name has new addresses. If the operator has set
+// them, it logs once when one is gone. It also claims an address again that this host has, and that the managers
+// gave to another node while this one was away.
 type Addresses struct {
 	cp      Membership
 	agent   Agent
@@ -55,6 +59,7 @@ type Addresses struct {
 	health  *health.Tracker
 	host    Host
 	log     *slog.Logger
+	renamed loop.Signal // an advertised name has other addresses
 
 	found []netip.Addr        // new addresses at the last check
 	moved []netip.Addr        // the addresses that were last passed to the control plane
@@ -63,7 +68,10 @@ type Addresses struct {
 
 // New returns an Addresses. changed wakes it. Call Run next.
 func New(cp Membership, agent Agent, changed <-chan struct{}, h Host, log *slog.Logger) *Addresses {
-	return &Addresses{cp: cp, agent: agent, changed: changed, health: health.New(log), host: h, log: log, had: map[netip.Addr]bool{}}
+	return &Addresses{
+		cp: cp, agent: agent, changed: changed, health: health.New(log), host: h, log: log, renamed: loop.NewSignal(),
+		had: map[netip.Addr]bool{},
+	}
 }
 
 // Run checks the addresses periodically, and whenever the host or the node's record may have changed, until ctx is
@@ -73,8 +81,20 @@ func (a *Addresses) Run(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("follow the addresses of this host: %w", err)
 	}
+	var resolving sync.WaitGroup
+	defer resolving.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	resolving.Go(func() { a.followNames(ctx, net.DefaultResolver) })
 	a.run(ctx, changes)
 	return nil
+}
+
+// followNames makes the addresses follow the advertised names, until ctx ends.
+func (a *Addresses) followNames(ctx context.Context, r Resolver) {
+	if cp, able := a.cp.(named); able {
+		(&names{cp: cp, resolver: r, host: a.host, health: health.New(a.log), log: a.log, changed: a.renamed}).run(ctx)
+	}
 }
 
 // run is Run with a channel that reports changes of the host. It ends when ctx does, or when changes is closed.
@@ -88,6 +108,7 @@ func (a *Addresses) run(ctx context.Context, changes <-chan struct{}) {
 				return
 			}
 		case <-a.changed:
+		case <-a.renamed:
 		case <-due:
 			last, due = time.Now(), time.After(resyncEvery)
 			soon = a.check(ctx)
@@ -157,7 +178,7 @@ func (a *Addresses) check(ctx context.Context) (again bool) {
 // logLost logs once when a configured address disappears from the host.
 func (a *Addresses) logLost(c controlplane.Choice, now []netip.Addr) {
 	for _, x := range now {
-		if c.Derived && !slices.Contains(c.Stated, x) {
+		if c.Derived && !slices.Contains(c.Stated, x) || slices.Contains(c.Resolved, x) {
 			continue // it will be replaced
 		}
 		_, has := a.host.HasAddress(x)

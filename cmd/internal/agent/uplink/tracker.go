@@ -343,7 +343,9 @@ func (t *Tracker) recordOf(h *host, m membership) *record {
 	case t.record != nil && (t.record.Node == m.id || t.record.Node == ""):
 		r = *t.record
 	}
-	if r.Allowed.IsZero() && (len(r.Links) == 0 || t.joining == nil && !slices.Equal(r.Stated, m.choice.Stated)) {
+	// An earlier release drops the names of a choice. With names it is DNS that changes the addresses, and DNS must not move the underlay.
+	changedByEarlierRelease := t.joining == nil && len(m.choice.Names) == 0 && !slices.Equal(r.Stated, m.choice.Stated)
+	if r.Allowed.IsZero() && (len(r.Links) == 0 || changedByEarlierRelease) {
 		r = inherited(h, m.choice, m.addresses, t.cfg.Configured)
 		r.keepManagers(h, m.choice.Toward, m.managers)
 	}
