@@ -21,6 +21,7 @@ const (
 	internal       = "internal"
 	metadata       = "metadata"
 	encryption     = "encryption"
+	newNetworks    = "encrypt_networks"
 	meshAddresses  = "mesh_addresses"
 	sourceCheck    = "source_check"
 )
@@ -30,6 +31,7 @@ type State interface {
 	Networks() []*statev1.Network
 	Endpoints(network, node string) []*statev1.Endpoint
 	Policies() []*statev1.Policy
+	Settings() *statev1.Settings
 }
 
 // list collects the results for one network.
@@ -44,7 +46,7 @@ func (l *list) add(kind, name, format string, args ...any) {
 
 // Between returns the protections of before that after lacks or loosens, sorted by network.
 func Between(before, after State) []*overlaydv1.WiderProtection {
-	all, networks := ofPolicies(before, after), after.Networks()
+	all, networks := append(ofSettings(before.Settings(), after.Settings()), ofPolicies(before, after)...), after.Networks()
 	for _, was := range before.Networks() {
 		l := &list{network: was.Name}
 		// A network that was created again has another ID, and its containers come back by its name.
@@ -62,6 +64,14 @@ func Between(before, after State) []*overlaydv1.WiderProtection {
 		return cmp.Or(cmp.Compare(a.Network, b.Network), cmp.Compare(a.Name, b.Name))
 	})
 	return all
+}
+
+func ofSettings(was, now *statev1.Settings) []*overlaydv1.WiderProtection {
+	l := new(list)
+	if was.GetEncryptNetworks() && !now.GetEncryptNetworks() {
+		l.add(newNetworks, "", "new networks are no longer always encrypted")
+	}
+	return l.all
 }
 
 func (l *list) compareEgress(was, now *statev1.Network) {

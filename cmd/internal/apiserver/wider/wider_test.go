@@ -20,7 +20,10 @@ type cluster struct {
 	network   *statev1.Network
 	endpoints []*statev1.Endpoint
 	policies  []*statev1.Policy
+	settings  *statev1.Settings
 }
+
+func (c cluster) Settings() *statev1.Settings { return c.settings }
 
 func (c cluster) Endpoints(string, string) []*statev1.Endpoint { return c.endpoints }
 func (c cluster) Policies() []*statev1.Policy                  { return c.policies }
@@ -154,5 +157,15 @@ func TestNoWideningIsMissed(t *testing.T) {
 		if opens && len(Between(policed(before...), policed(after...))) == 0 {
 			t.Fatalf("nothing is listed from %s to %s", before, after)
 		}
+	}
+}
+
+func TestSettingGetsWider(t *testing.T) {
+	on, off := cluster{settings: &statev1.Settings{EncryptNetworks: true}}, cluster{}
+	if got := Between(on, off); len(got) != 1 || got[0].Kind != newNetworks {
+		t.Errorf("a backup without the setting gives %v", got)
+	}
+	if got := append(Between(off, on), Between(on, on)...); len(got) > 0 {
+		t.Errorf("a backup with the setting gives %v", got)
 	}
 }

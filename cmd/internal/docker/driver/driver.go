@@ -77,7 +77,7 @@ func (d Driver) isFirst(id, netns string, wants func(*statev1.Network) bool) boo
 
 // AcceptNetwork refuses what the cluster would refuse, because only the errors of the driver reach the user.
 func (d Driver) AcceptNetwork(ctx context.Context, n *dockerapi.Network) error {
-	if _, err := settingsOf(n); err != nil {
+	if _, err := settingsOf(n, d.tables().Settings()); err != nil {
 		return err
 	}
 	if d.tables().Rules() < convert.ServiceRules {

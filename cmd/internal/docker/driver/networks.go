@@ -111,7 +111,8 @@ func (p *Networks) Note(id string, err error) error {
 
 // Adopt creates the cluster's network. swarm is the ID of the Swarm that has the Docker network, or "".
 func (p *Networks) Adopt(ctx context.Context, n *dockerapi.Network, swarm string) error {
-	create, err := settingsOf(n)
+	t := p.Cluster.Tables()
+	create, err := settingsOf(n, t.Settings())
 	if err != nil {
 		return err
 	}
@@ -119,7 +120,6 @@ func (p *Networks) Adopt(ctx context.Context, n *dockerapi.Network, swarm string
 	if err != nil {
 		return err
 	}
-	t := p.Cluster.Tables()
 	if err := p.Cluster.Fresh(ctx); err != nil || CreatedFrom(t.Networks(), OriginID(n)) != nil {
 		return err
 	}

@@ -29,7 +29,8 @@ const (
 )
 
 // settingsOf converts the subnets and options of a Docker network. The options mean what they mean for Docker's overlay.
-func settingsOf(n *dockerapi.Network) (*statev1.CreateNetwork, error) {
+// cluster may be nil.
+func settingsOf(n *dockerapi.Network, cluster *statev1.Settings) (*statev1.CreateNetwork, error) {
 	create := &statev1.CreateNetwork{ServiceAddresses: !wantsBridgeMode(n), WayOut: !n.Internal}
 	subnets := n.Subnets()
 	for i, s := range subnets {
@@ -58,7 +59,7 @@ func settingsOf(n *dockerapi.Network) (*statev1.CreateNetwork, error) {
 				return nil, errModeInSwarm
 			}
 		case optionMTU:
-			size, err := overlayMTU(n.Options[key], create.Encrypted)
+			size, err := overlayMTU(n.Options[key], create.Encrypted || cluster.GetEncryptNetworks())
 			if err != nil {
 				return nil, fmt.Errorf("the option %s=%.32q is not usable: %w; without it, overlayd finds the MTU",
 					key, n.Options[key], err)

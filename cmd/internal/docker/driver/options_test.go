@@ -21,7 +21,7 @@ func FuzzNetwork(f *testing.F) {
 		if name := nameFor(&statev1.DockerNetwork{Id: "zyxwvuts", Name: text}, func(string) bool { return taken }); !valid.MatchString(name) || likeID.MatchString(name) {
 			t.Errorf("the name is %q", name)
 		}
-		create, err := settingsOf(&dockerapi.Network{Options: map[string]string{optionMTU: text}})
+		create, err := settingsOf(&dockerapi.Network{Options: map[string]string{optionMTU: text}}, nil)
 		if size, _ := strconv.Atoi(text); err == nil && int(create.Mtu) != max(size-50, 0) || err != nil && len(err.Error()) > 600 {
 			t.Errorf("%v, %v", create, err)
 		}
@@ -40,7 +40,7 @@ func TestMode(t *testing.T) {
 		"a task's network":      {dockerapi.Network{Options: map[string]string{optionMode: "bridge", dockerapi.StackOption: "1"}}, "dnsrr"},
 		"as a manager lists it": {dockerapi.Network{Scope: dockerapi.ScopeSwarm, Options: map[string]string{optionMode: "bridge"}}, "dnsrr"},
 	} {
-		create, err := settingsOf(&c.network)
+		create, err := settingsOf(&c.network, nil)
 		if c.refusal != "" {
 			if err == nil || !strings.Contains(err.Error(), c.refusal) {
 				t.Errorf("%s: the error is %v, want one with %q", name, err, c.refusal)
@@ -51,5 +51,13 @@ func TestMode(t *testing.T) {
 		if want := name == "bridge"; err != nil || originErr != nil || origin.BridgeMode != want || create.ServiceAddresses == want {
 			t.Errorf("%s: %v, %v, %v, %v", name, create, origin, err, originErr)
 		}
+	}
+}
+
+// The option is the MTU of the underlay, so the encryption that the cluster adds has to fit into it.
+func TestMTUOptionUnderTheClustersEncryption(t *testing.T) {
+	create, err := settingsOf(&dockerapi.Network{Options: map[string]string{optionMTU: "1500"}}, &statev1.Settings{EncryptNetworks: true})
+	if want := uint32(1450 - 32); err != nil || create.Mtu != want {
+		t.Errorf("the MTU is %d, want %d (%v)", create.GetMtu(), want, err)
 	}
 }

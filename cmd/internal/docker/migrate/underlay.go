@@ -167,11 +167,17 @@ func (p *Planner) publishers() []*Service {
 	return slices.DeleteFunc(slices.Clone(p.Affected), func(s *Service) bool { return !p.OnSource(s) || len(s.Spec.MeshPorts()) == 0 })
 }
 
-// compareEncryption has nothing to refuse for the networks of a move, because checkDestination does that.
+// compareEncryption leaves a destination that lacks the option of its source to checkDestination.
 func (p *Planner) compareEncryption() {
 	for _, m := range p.Moves {
-		if m.From.Encrypted() && m.To.Encrypted() {
-			p.Keeps(EncryptionKind, m.From.Name, "the network "+m.From.Name+" is encrypted")
+		holds := "the network " + m.From.Name + " is encrypted"
+		byClusterSetting := !m.From.Encrypted() && p.isEncrypted(&m.From)
+		switch {
+		case m.From.Encrypted() && m.To.Encrypted():
+			p.Keeps(EncryptionKind, m.From.Name, holds)
+		case p.Rollback && byClusterSetting && !m.To.Encrypted():
+			p.Changes(EncryptionKind, m.From.Name, holds, "Docker's network will not be, because only the cluster's setting encrypts it",
+				"keep it on overlayd")
 		}
 	}
 	if len(p.publishers()) == 0 {
