@@ -16,8 +16,8 @@ import (
 )
 
 func (a *app) clusterCommand() *cobra.Command {
-	group := &cobra.Command{Use: "cluster", Short: "Show, upgrade and repair the cluster"}
-	group.AddCommand(a.clusterStatusCommand(), a.clusterInspectCommand(), a.clusterFinishCommand())
+	group := &cobra.Command{Use: "cluster", Short: "Show, change, upgrade and repair the cluster"}
+	group.AddCommand(a.clusterStatusCommand(), a.clusterInspectCommand(), a.clusterUpdateCommand(), a.clusterFinishCommand())
 	group.AddCommand(a.clusterLocateCommand(), a.clusterRecoverCommand(), a.clusterCACommand())
 	return group
 }
@@ -70,6 +70,9 @@ func (a *app) printClusterStatus(res *overlaydv1.GetClusterStatusResponse) error
 		if a.terminal {
 			p.add("rollback", "%s", rollbackText(r))
 		}
+	}
+	if st.GetEncryptNetworks() {
+		p.add("new networks", "%s", newNetworksText(true))
 	}
 	if ca := st.GetAuthority(); ca != nil {
 		p.add("CA", "%s", authorityText(ca))

@@ -22,7 +22,8 @@ have changed their addresses at the same time, and do not find each other.
 
 Give the addresses of the managers, and run it on each node that is cut off. It
 needs no token and no quorum, because the nodes check each other's certificates.
-PORT is the control port, and by default that of this node.
+PORT is the control port, and by default that of this node. The node keeps each
+HOST that answers, and resolves it again whenever it loses its managers.
 
 The command fails if no node of this cluster answers.`,
 		Example: "  overlayctl cluster locate 192.0.2.101",

@@ -14,7 +14,7 @@ import (
 func (a *app) clusterInspectCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:               "inspect",
-		Short:             "Show the cluster version, and the releases to which nodes can go back",
+		Short:             "Show the cluster's version and settings, and the releases to which nodes can go back",
 		Example:           "  overlayctl cluster inspect",
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
@@ -32,6 +32,9 @@ func (a *app) printCluster(res *overlaydv1.GetClusterStatusResponse) error {
 	p.add("cluster", "%s", res.GetStatus().GetClusterId())
 	p.add("cluster version", "%d", max(r.GetVersion(), 1)) // 0.1.0 reports none
 	p.add("rollback", "%s", rollbackText(r))
+	if encrypted := res.GetStatus().GetEncryptNetworks(); encrypted || a.terminal { // piped output must not gain lines unasked
+		p.add("new networks", "%s", newNetworksText(encrypted))
+	}
 	return p.print(a.stdout, a.width)
 }
 

@@ -33,6 +33,7 @@ type dockerSetup struct {
 	place       place
 	token, file string
 	remotes     []string
+	encrypt     bool
 
 	api    *api.Client
 	docker dockerapi.Client
@@ -49,13 +50,19 @@ restart the engine or any container, and you can run it again.
 
 Run it without arguments on the first host; in a Swarm, on a manager. It prints
 the command for the other hosts, which also works in cloud-init. A cluster that
-setup creates follows the nodes of the Swarm: see overlayctl docker follow.`,
+setup creates follows the nodes of the Swarm: see overlayctl docker follow.
+
+setup warns if networks would cross the public internet in clear text. Give
+--encrypt-networks on the first host to prevent that.`,
 		Example:           "  overlayctl docker setup\n  overlayctl docker setup --token-file token 192.0.2.1:7789",
 		ValidArgsFunction: completeNothing(),
 		Args: func(_ *cobra.Command, args []string) error {
 			if s.token != "" && s.file != "" || (s.token+s.file == "") != (len(args) == 0) {
 				return errors.New("to join, setup needs either --token or --token-file, and the address of a manager: " +
 					"`overlayctl docker setup` on a manager prints the command")
+			}
+			if s.encrypt && len(args) > 0 {
+				return errors.New("--encrypt-networks is a setting of the whole cluster: give it to setup on a manager, without a token")
 			}
 			return nil
 		},
@@ -71,6 +78,7 @@ setup creates follows the nodes of the Swarm: see overlayctl docker follow.`,
 		},
 	}
 	tokenFlags(cmd, &s.token, &s.file)
+	cmd.Flags().BoolVar(&s.encrypt, encryptNetworksFlag, false, encryptNetworksHelp)
 	s.place.flags(cmd)
 	s.pluginFlags.add(cmd)
 	return cmd
@@ -99,10 +107,33 @@ func (s *dockerSetup) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := s.secure(ctx); err != nil {
+		return err
+	}
 	// The other hosts can join a cluster whose first host has no plugin.
 	err = s.installPlugins(ctx, relay)
 	err = cmp.Or(err, s.createBridge(ctx))
 	return cmp.Or(err, s.advise(ctx, self))
+}
+
+// secure applies --encrypt-networks, and warns of what would cross the public internet in clear text.
+func (s *dockerSetup) secure(ctx context.Context) error {
+	if s.encrypt {
+		if _, err := s.setEncryptNetworks(ctx, s.api, true); err != nil {
+			return err
+		}
+	}
+	res, err := s.api.GetSettings(ctx, &overlaydv1.GetSettingsRequest{})
+	if lacksSettings(err) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if res.GetSettings().GetEncryptNetworks() {
+		s.say("New networks are %s.", newNetworksText(true))
+	}
+	return s.warn(res.Warnings)
 }
 
 func (s *dockerSetup) installPlugins(ctx context.Context, relay []byte) error {
@@ -202,7 +233,11 @@ func (s *dockerSetup) enterCluster(ctx context.Context, status *overlaydv1.Clust
 			"run `overlayctl docker setup` on a manager of its cluster for the command to join; to start anew, run `overlayctl init` first",
 			other)
 	}
-	res, err := s.place.init(s.api, ctx, &overlaydv1.InitRequest{Advertise: advertise, Underlay: s.place.underlay, Name: s.place.name})
+	req := &overlaydv1.InitRequest{Advertise: advertise, Underlay: s.place.underlay, Name: s.place.name}
+	if s.encrypt { // at once, because the daemon may find Docker's networks as soon as the cluster exists
+		req.EncryptNetworks = &s.encrypt
+	}
+	res, err := s.place.init(s.api, ctx, req)
 	if err == nil {
 		s.say("Created the cluster %s, with %s as its first manager.", res.ClusterId, res.Node.GetName())
 		s.follow(ctx)

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -22,7 +24,7 @@ type place struct {
 
 func (p *place) flags(cmd *cobra.Command) {
 	cmd.Flags().StringSliceVar(&p.advertise, "advertise", nil,
-		"`address` at which other hosts reach this one; give several in order of preference (default: the daemon chooses)")
+		"`address` or DNS name at which other hosts reach this one; give several in order of preference (default: the daemon chooses)")
 	cmd.Flags().StringVar(&p.name, "name", "", "`name` of this node (default: the daemon's node name)")
 	cmd.Flags().StringSliceVar(&p.underlay, "underlay", nil, "`interface` or prefix that traffic to other hosts must not leave, or any; "+
 		"may be repeated (default: the interfaces of this node's addresses)")
@@ -47,6 +49,11 @@ func (p *place) init(c *api.Client, ctx context.Context, req *overlaydv1.InitReq
 	if err := p.supported(ctx, c); err != nil {
 		return nil, err
 	}
+	if req.GetEncryptNetworks() { // an older daemon would ignore it
+		if _, err := c.GetSettings(ctx, &overlaydv1.GetSettingsRequest{}); lacksSettings(err) {
+			return nil, errNoSettings
+		}
+	}
 	return c.Init(ctx, req)
 }
 
@@ -57,14 +64,22 @@ func (p *place) join(c *api.Client, ctx context.Context, req *overlaydv1.JoinReq
 	return c.Join(ctx, req)
 }
 
-// note returns an extra output line if none of the advertised addresses is local. The daemon then prepends a local one.
+// note returns an extra output line for a name, or if none of the advertised addresses is local. The daemon then prepends a local one.
 func (p *place) note(n *overlaydv1.Node) string {
+	if i := slices.IndexFunc(p.advertise, isName); i >= 0 {
+		return fmt.Sprintf("\nThis host is reached at %s, and follows the name %s.", strings.Join(n.GetAddresses(), ", "), p.advertise[i])
+	}
 	if len(p.advertise) == 0 || len(n.GetAddresses()) <= len(p.advertise) {
 		return ""
 	}
 	return fmt.Sprintf("\nNote: no interface of this host has %s. "+
 		"That is right behind NAT; otherwise run overlayctl node update --advertise %s.",
 		alternatives(p.advertise), n.Addresses[0])
+}
+
+func isName(host string) bool {
+	_, err := netip.ParseAddr(host)
+	return err != nil
 }
 
 // natNote returns an extra output line if a new node is behind NAT.
@@ -85,8 +100,9 @@ func warning(n *overlaydv1.Node) string {
 
 func (a *app) initCommand() *cobra.Command {
 	var (
-		p    place
-		port uint32
+		p       place
+		port    uint32
+		encrypt bool
 	)
 	cmd := &cobra.Command{
 		Use:   "init",
@@ -96,12 +112,19 @@ commands for other hosts. These commands contain tokens. Anyone with a token can
 join in its role until you rotate it.
 
 All hosts in a cluster use the same UDP port for VXLAN, which they learn when
-they join. init fails if this host can neither bind nor share that port.`,
-		Example:           "  overlayctl init --advertise 192.0.2.1",
+they join. init fails if this host can neither bind nor share that port.
+
+With a DNS name for --advertise, the node follows that name, and the other nodes
+look for it there. That and --encrypt-networks need cluster version 8, so hosts
+with 0.6.0 or earlier cannot join.`,
+		Example:           "  overlayctl init --advertise 192.0.2.1\n  overlayctl init --advertise manager.example.com --encrypt-networks",
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			req := &overlaydv1.InitRequest{Advertise: p.advertise, Underlay: p.underlay, Name: p.name, VxlanPort: port}
+			if encrypt {
+				req.EncryptNetworks = &encrypt
+			}
 			return request(cmd, a, changeTimeout, p.init, req, func(res *overlaydv1.InitResponse) error {
 				if got := res.GetNode().GetVxlanPort(); port != 0 && got != port {
 					return fmt.Errorf("the daemon runs an older release that ignores --vxlan-port, and has created the cluster "+
@@ -113,6 +136,7 @@ they join. init fails if this host can neither bind nor share that port.`,
 		},
 	}
 	cmd.Flags().Uint32Var(&port, "vxlan-port", 0, "VXLAN UDP `port` on all hosts (default: the daemon's underlay.port, or 4789)")
+	cmd.Flags().BoolVar(&encrypt, encryptNetworksFlag, false, encryptNetworksHelp)
 	completeFlag(cmd, "vxlan-port", completeNothing())
 	p.flags(cmd)
 	a.addOutput(cmd)

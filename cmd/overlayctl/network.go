@@ -38,7 +38,8 @@ reach only each other.
 
 With --encrypted, hosts encrypt and authenticate the traffic between them, and
 drop unencrypted packets. This cannot be changed later. It lowers throughput and
-adds 32 bytes per packet.`,
+adds 32 bytes per packet. After overlayctl cluster update --encrypt-networks,
+every new network is encrypted, and --encrypted=false is refused.`,
 		Example: `  overlayctl network create blue --subnet 10.42.0.0/24
   overlayctl network create vault --encrypted
   overlayctl network create backend --internal`,
@@ -46,13 +47,21 @@ adds 32 bytes per packet.`,
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req.Name = args[0]
-			return request(cmd, a, changeTimeout, (*api.Client).CreateNetwork, req, func(res *overlaydv1.CreateNetworkResponse) error {
+			create := func(c *api.Client, ctx context.Context, req *overlaydv1.CreateNetworkRequest) (*overlaydv1.CreateNetworkResponse, error) {
+				if cmd.Flags().Changed("encrypted") && !req.Encrypted {
+					if err := checkUnencrypted(ctx, c); err != nil {
+						return nil, err
+					}
+				}
+				return c.CreateNetwork(ctx, req)
+			}
+			return request(cmd, a, changeTimeout, create, req, func(res *overlaydv1.CreateNetworkResponse) error {
 				n := res.GetNetwork()
 				if err := a.warn(res.GetWarnings()); err != nil {
 					return err
 				}
 				// Every host keeps the packets for an encrypted subnet off its default route.
-				return a.confirmed(cmd.Context(), wait, everyNodeIf(req.Encrypted), func() error {
+				return a.confirmed(cmd.Context(), wait, everyNodeIf(n.GetEncrypted()), func() error {
 					return a.answer(res, "Created network %s: VNI %d, %s, ID %s.",
 						n.GetName(), n.GetVni(), strings.Join(n.GetSubnets(), ", "), n.GetId())
 				})

@@ -167,6 +167,9 @@ func (a *app) printNode(n *overlaydv1.Node) error {
 	for _, addr := range n.GetAddresses() {
 		p.add("address", "%s", addr)
 	}
+	if name := n.GetDnsName(); name != "" {
+		p.add("DNS name", "%s", name)
+	}
 	if n.GetBehindNat() {
 		p.add("behind NAT", "yes; it needs only outgoing connections")
 	}
@@ -263,7 +266,8 @@ func (a *app) nodeChangeCommand() *cobra.Command {
 		Long: `update changes a node's name or advertised addresses. Containers keep their
 interfaces. Change the name on a manager. Change the addresses on the node
 itself, after configuring them on the host. With --advertise auto, overlayd uses
-the source addresses of the host's routes and tracks changes.
+the source addresses of the host's routes and tracks changes. With a DNS name,
+it follows the addresses of that name.
 
 --underlay replaces the interfaces and prefixes that this node's traffic must not
 leave. It needs no manager. With --underlay auto, overlayd records the interfaces
@@ -328,7 +332,7 @@ manager.`,
 		},
 	}
 	cmd.Flags().StringSliceVar(&p.advertise, "advertise", nil,
-		"`address` at which other hosts reach it, or auto; give several in order of preference")
+		"`address` or DNS name at which other hosts reach it, or auto; give several in order of preference")
 	cmd.Flags().StringVar(&p.name, "name", "", "new `name`")
 	cmd.Flags().StringSliceVar(&p.underlay, "underlay", nil,
 		"`interface` or prefix that its traffic must not leave, or any, or auto; may be repeated")

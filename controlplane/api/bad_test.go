@@ -23,7 +23,7 @@ const anID = "00000000000000aa"
 
 // goodRequests has, for each method, a request whose every field is set and right.
 var goodRequests = map[string]map[string]any{
-	"Init":                {"advertise": []any{"192.0.2.1", "2001:db8::1"}, "name": "h1", "vxlan_port": 4790, "underlay": []any{"wg0", "198.51.100.0/24"}},
+	"Init":                {"advertise": []any{"192.0.2.1", "2001:db8::1"}, "name": "h1", "vxlan_port": 4790, "encrypt_networks": true, "underlay": []any{"wg0", "198.51.100.0/24"}},
 	"Join":                {"wait_ms": 30000, "token": "OVLTKN-1-abc-def", "remotes": []any{"192.0.2.1:7789", "[2001:db8::1]:7789", "h2.example.net:7789"}, "advertise": []any{"192.0.2.2"}, "name": "h2", "underlay": []any{"wg0", "198.51.100.0/24"}},
 	"Leave":               {"force": true, "destroy_cluster": true},
 	"GetTokens":           {"role": "worker"},

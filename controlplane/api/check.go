@@ -56,19 +56,36 @@ func checkAdvertise(list []string) error {
 	}
 	for i, s := range list {
 		field := element("advertise", i)
-		a, err := checkAddress(field, s)
+		host, err := checkAdvertised(field, s)
 		if err != nil {
 			return err
 		}
-		if a.IsLoopback() {
-			return invalid(field, "%v is a loopback address; give an address that the other hosts can reach", a)
-		}
-		list[i] = a.String()
-		if err := notTwice(field, list[:i], list[i]); err != nil {
+		list[i] = host
+		if err := notTwice(field, list[:i], host); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// checkAdvertised returns an address or a DNS name in canonical form.
+func checkAdvertised(field, s string) (string, error) {
+	if isDNSName(s) && s != AdvertiseAuto {
+		return strings.ToLower(s), nil
+	}
+	a, err := checkAddress(field, s)
+	if err != nil {
+		return "", err
+	}
+	if a.IsLoopback() {
+		return "", invalid(field, "%v is a loopback address; give an address that the other hosts can reach", a)
+	}
+	return a.String(), nil
+}
+
+// isDNSName reports whether s is the name of a host. Digits and dots alone are a mistyped address.
+func isDNSName(s string) bool {
+	return len(s) <= maxHost && hostPattern.MatchString(s) && strings.Trim(s, "0123456789.") != ""
 }
 
 func checkGetTokens(req *overlaydv1.GetTokensRequest) error {

@@ -45,6 +45,7 @@ type Client struct {
 	overlaydv1connect.ConfirmServiceClient
 	overlaydv1connect.BackupServiceClient
 	overlaydv1connect.DockerServiceClient
+	overlaydv1connect.SettingsServiceClient
 	overlaydv1connect.OrchestratorServiceClient // on the socket of overlayd-kube
 	http                                        *http.Client
 }
@@ -73,6 +74,7 @@ func NewClient(socket string) *Client {
 		AuthorityServiceClient:    overlaydv1connect.NewAuthorityServiceClient(hc, "http://overlayd", opts...),
 		HintServiceClient:         overlaydv1connect.NewHintServiceClient(hc, "http://overlayd", opts...),
 		LocateServiceClient:       overlaydv1connect.NewLocateServiceClient(hc, "http://overlayd", opts...),
+		SettingsServiceClient:     overlaydv1connect.NewSettingsServiceClient(hc, "http://overlayd", opts...),
 		OrchestratorServiceClient: overlaydv1connect.NewOrchestratorServiceClient(hc, "http://overlayd", opts...),
 		http:                      hc,
 	}

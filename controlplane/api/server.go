@@ -137,6 +137,9 @@ func (s *Server) handleCluster(mux *http.ServeMux, strict []connect.HandlerOptio
 	if l, ok := s.cluster.(overlaydv1connect.LocateServiceHandler); ok {
 		mux.Handle(overlaydv1connect.NewLocateServiceHandler(l, strict...))
 	}
+	if h, ok := s.cluster.(overlaydv1connect.SettingsServiceHandler); ok {
+		mux.Handle(overlaydv1connect.NewSettingsServiceHandler(h, strict...))
+	}
 	if s.bench != nil {
 		mux.Handle(overlaydv1connect.NewBenchServiceHandler(s.bench, strict...))
 	}
@@ -168,6 +171,7 @@ func (s *Server) refuseCluster(mux *http.ServeMux, strict []connect.HandlerOptio
 	mux.Handle(overlaydv1connect.NewClusterServiceHandler(overlaydv1connect.UnimplementedClusterServiceHandler{}, strict...))
 	mux.Handle(overlaydv1connect.NewCatalogServiceHandler(overlaydv1connect.UnimplementedCatalogServiceHandler{}, strict...))
 	mux.Handle(overlaydv1connect.NewLocateServiceHandler(overlaydv1connect.UnimplementedLocateServiceHandler{}, strict...))
+	mux.Handle(overlaydv1connect.NewSettingsServiceHandler(overlaydv1connect.UnimplementedSettingsServiceHandler{}, strict...))
 	mux.Handle(overlaydv1connect.NewBenchServiceHandler(overlaydv1connect.UnimplementedBenchServiceHandler{}, strict...))
 	mux.Handle(overlaydv1connect.NewPolicyServiceHandler(overlaydv1connect.UnimplementedPolicyServiceHandler{}, strict...))
 	mux.Handle(overlaydv1connect.NewConfirmServiceHandler(overlaydv1connect.UnimplementedConfirmServiceHandler{}, strict...))

@@ -117,3 +117,5 @@
   meaning: These hosts are down or do not answer, so a [network in bridge mode](compose.md#the-subnet) was accepted without them. Run `overlayctl doctor --cluster` when they are back.
 - message: a new network has not reached all Docker engines yet
   meaning: The first container of a network in bridge mode has stopped waiting for the other engines. Run `overlayctl doctor` on the named host before you start the project there.
+- message: cannot resolve a name that this host advertises
+  meaning: The lookup of a name from `--advertise` failed, or gave no usable address. The node keeps its addresses, and tries again every 15 s.

@@ -27,7 +27,7 @@ func (s *Service) Restore(ctx context.Context, r io.Reader) (*overlaydv1.Restore
 			return nil, convert.APIError(err)
 		}
 		r = &backup
-		chosen, end, err := s.options("", uplink.Request{Nodes: nodes})
+		chosen, end, err := s.options(ctx, "", uplink.Request{Nodes: nodes})
 		if err != nil {
 			return nil, err
 		}

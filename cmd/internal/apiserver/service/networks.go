@@ -78,7 +78,7 @@ func (s *Service) CreateNetwork(ctx context.Context, req *overlaydv1.CreateNetwo
 				"%v overlaps with a route of this host, %s: choose another subnet", p, r)
 		}
 	}
-	if err := s.fits(req.Mtu, req.Encrypted); err != nil {
+	if err := s.fits(req.Mtu, req.Encrypted || s.cp.Tables().Settings().EncryptNetworks); err != nil {
 		return nil, err
 	}
 	create := &statev1.CreateNetwork{

@@ -3,10 +3,12 @@ package service
 import (
 	"cmp"
 	"context"
-	"net/netip"
+	"net"
 	"slices"
+	"strconv"
 	"time"
 
+	"github.com/overlayd/overlayd/cmd/internal/agent/advertise"
 	"github.com/overlayd/overlayd/cmd/internal/agent/uplink"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/controlplane"
@@ -40,8 +42,9 @@ func (s *Service) fresh(ctx context.Context) error {
 	return ctx.Err()
 }
 
+// controlOf returns the remote by which a host joins through a manager.
 func controlOf(n *statev1.Node) string {
-	return netip.AddrPortFrom(state.Addresses(n)[0], uint16(n.ControlPort)).String()
+	return net.JoinHostPort(cmp.Or(n.DnsName, state.Addresses(n)[0].String()), strconv.Itoa(int(n.ControlPort)))
 }
 
 func roleOf(s string) statev1.Role {
@@ -69,6 +72,9 @@ func (s *Service) showWith(n *statev1.Node, raft controlplane.RaftStatus, gossip
 		BehindNat: n.BehindNat, Relay: relayWords[n.Relay], Relaying: slices.Contains(relays, n.Id),
 	}
 	out.Addresses = convert.Texts(state.Addresses(n))
+	if n.DnsName != "" {
+		out.DnsName = &n.DnsName
+	}
 	if out.Self {
 		out.VxlanPort = uint32(s.cp.VXLANPort()) // the configuration may have changed since the node joined
 	}
@@ -199,7 +205,7 @@ func (s *Service) proposeNodeUpdate(
 	end := func(bool) {}
 	if len(req.Advertise) > 0 {
 		var err error
-		end, err = s.readdress(u, n.Name, req)
+		end, err = s.readdress(ctx, u, n, req)
 		if err != nil {
 			return nil, err
 		}
@@ -215,15 +221,17 @@ func (s *Service) proposeNodeUpdate(
 
 // readdress switches this host to new addresses and adds them to the command u. end must be called, and reverts the local change
 // unless keep is set.
-func (s *Service) readdress(u *statev1.UpdateNode, name string, req *overlaydv1.UpdateNodeRequest) (end func(keep bool), err error) {
+func (s *Service) readdress(
+	ctx context.Context, u *statev1.UpdateNode, n *statev1.Node, req *overlaydv1.UpdateNodeRequest,
+) (end func(keep bool), err error) {
 	if self, _ := s.cp.Self(); u.Id != self {
-		return nil, api.Errorf(api.Refused, "advertise", "%s is another host, and only it knows its addresses: run this there", name)
+		return nil, api.Errorf(api.Refused, "advertise", "%s is another host, and only it knows its addresses: run this there", n.Name)
 	}
 	configured := req.Advertise
 	if api.FollowsHost(configured) {
 		configured = nil
 	}
-	p, err := s.place(uplink.Request{Advertise: configured, Remotes: s.joinedThrough(), Underlay: req.Underlay})
+	p, err := s.place(ctx, uplink.Request{Advertise: configured, Remotes: s.joinedThrough(), Underlay: req.Underlay})
 	if err != nil {
 		return nil, err
 	}
@@ -250,7 +258,7 @@ func (s *Service) readdress(u *statev1.UpdateNode, name string, req *overlaydv1.
 		return nil, err
 	}
 	s.cp.Readdressed(p.addresses)
-	u.Addresses = convert.Texts(p.addresses)
+	u.Addresses, u.DnsName = convert.Texts(p.addresses), advertise.NameUpdate(n, p.choice, s.cp.Tables().Rules())
 	return end, nil
 }
 

@@ -49,12 +49,12 @@ func New(cp *controlplane.Node, a *agent.Agent, h advertise.Host, name string, l
 
 // Init creates a cluster.
 func (s *Service) Init(ctx context.Context, req *overlaydv1.InitRequest) (*overlaydv1.InitResponse, error) {
-	o, end, err := s.options(req.Name, uplink.Request{Advertise: req.Advertise, Underlay: req.Underlay})
+	o, end, err := s.options(ctx, req.Name, uplink.Request{Advertise: req.Advertise, Underlay: req.Underlay})
 	if err != nil {
 		return nil, err
 	}
 	defer end()
-	o.VXLANPort = uint16(req.VxlanPort)
+	o.VXLANPort, o.EncryptNetworks = uint16(req.VxlanPort), req.GetEncryptNetworks()
 	tokens, err := s.cp.Init(ctx, o)
 	if err != nil {
 		return nil, convert.APIError(err)
@@ -85,7 +85,7 @@ func (s *Service) Join(ctx context.Context, req *overlaydv1.JoinRequest) (*overl
 		problem = s.awaitVote(ctx, res.Node.Id)
 	}
 	res.Node.Problem = cmp.Or(problem, res.Node.Problem)
-	res.Warnings = s.joinWarnings(res.Node.BehindNat)
+	res.Warnings = append(s.publishName(ctx), s.clearTextWarnings(s.cp.Tables().Networks()...)...)
 	return res, nil
 }
 
@@ -106,7 +106,7 @@ func (s *Service) awaitVote(ctx context.Context, id string) (problem string) {
 
 // join makes one attempt, with the addresses that the host has now.
 func (s *Service) join(ctx context.Context, req *overlaydv1.JoinRequest, where uplink.Request) (*overlaydv1.JoinResponse, error) {
-	o, end, err := s.options(req.Name, where)
+	o, end, err := s.options(ctx, req.Name, where)
 	if err != nil {
 		return nil, err
 	}
@@ -138,12 +138,12 @@ func (s *Service) joined(ctx context.Context) (cluster string, self *overlaydv1.
 
 // options determines the name and addresses that this node advertises, and saves the allowed underlay. Call end when the node has
 // entered the cluster, or has failed to.
-func (s *Service) options(name string, req uplink.Request) (o controlplane.Options, end func(), err error) {
+func (s *Service) options(ctx context.Context, name string, req uplink.Request) (o controlplane.Options, end func(), err error) {
 	self, _ := s.cp.Self()
 	if self != "" && len(req.Underlay) > 0 {
 		return o, nil, api.Errorf(api.Refused, "underlay", "this host is in a cluster already: use `overlayctl node update --underlay`")
 	}
-	p, err := s.place(req)
+	p, err := s.place(ctx, req)
 	if err != nil {
 		return o, nil, err
 	}

@@ -32,7 +32,8 @@ func (s *Service) GetClusterStatus(
 // Findings returns the problems with the cluster and this host's membership that this node knows of.
 func (s *Service) Findings(ctx context.Context) []*overlaydv1.Finding {
 	_, findings, _ := s.examine(ctx) // fails only outside a cluster
-	return findings
+	// The status of the cluster leaves clear text out, because scripts take any of its problems for a failure.
+	return append(findings, s.clearTextFindings()...)
 }
 
 // findingList collects findings in the order in which they are shown.
@@ -62,6 +63,9 @@ func (s *Service) examine(ctx context.Context) (*overlaydv1.ClusterStatus, []*ov
 	}
 	if n := t.Node(self); n != nil {
 		st.Node = s.show(n, raft)
+	}
+	if t.Settings().EncryptNetworks {
+		st.EncryptNetworks = new(true)
 	}
 	st.Rules = s.rules(soon)
 	st.Authority = s.authority(soon)

@@ -2,6 +2,7 @@ package service
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"net/netip"
 	"slices"
@@ -37,8 +38,35 @@ type placement struct {
 	end       func(keep bool)
 }
 
-// place chooses the addresses and the allowed underlay of this node.
-func (s *Service) place(req uplink.Request) (p placement, err error) {
+// place chooses the addresses and the allowed underlay of this node. The request may advertise names.
+func (s *Service) place(ctx context.Context, req uplink.Request) (placement, error) {
+	expansion, err := advertise.Expand(ctx, net.DefaultResolver, req.Advertise)
+	if err != nil {
+		return placement{}, err
+	}
+	req.Advertise = expansion.Addresses
+	p, err := s.placeAddresses(req)
+	p.choice = expansion.Note(p.choice)
+	return p, err
+}
+
+// publishName stores the name of a new member in the state, so that the others find it after a move. It returns warnings.
+func (s *Service) publishName(ctx context.Context) []string {
+	self, _ := s.cp.Self()
+	name := advertise.NameUpdate(s.cp.Tables().Node(self), s.cp.Choice(), s.cp.Tables().Rules())
+	if name == nil {
+		return nil
+	}
+	update := &statev1.UpdateNode{Id: self, DnsName: name}
+	if _, err := s.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_UpdateNode{UpdateNode: update}}); err != nil {
+		return []string{fmt.Sprintf("the other nodes do not know the name %s, so they cannot find this one by it (%s): "+
+			"run `overlayctl node update --advertise` with it later", *name, convert.ErrorText(err))}
+	}
+	return nil
+}
+
+// placeAddresses is place for a request without names.
+func (s *Service) placeAddresses(req uplink.Request) (p placement, err error) {
 	host, able := s.host.(UplinkHost)
 	if !able {
 		if len(req.Underlay) > 0 {
@@ -94,7 +122,7 @@ func (s *Service) setUnderlay(n *statev1.Node, list []string) error {
 	if !was.Derived && len(stated) == 0 { // the first release did not store the choice
 		stated = n.Addresses
 	}
-	p, err := s.place(uplink.Request{Advertise: stated, Remotes: s.joinedThrough(), Underlay: list})
+	p, err := s.placeAddresses(uplink.Request{Advertise: stated, Remotes: s.joinedThrough(), Underlay: list})
 	if err != nil {
 		return err
 	}

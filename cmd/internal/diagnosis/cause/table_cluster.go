@@ -36,6 +36,7 @@ const (
 	ClusterNodeDownAll             ID = "cluster.node_down.all"
 	ClusterSubnetHidesServer       ID = "cluster.subnet_hides_server"
 	ClusterSubnetHidesServerUnused ID = "cluster.subnet_hides_server.unused"
+	ClusterClearText               ID = "cluster.clear_text"
 	ClusterKubernetes              ID = "cluster.kubernetes"
 	ClusterSwarmNotFollowed        ID = "cluster.swarm_not_followed"
 	ClusterSwarmPlugin             ID = "cluster.swarm_plugin"
@@ -202,6 +203,14 @@ var _ = register([]Entry{
 		Fix:     "remove {network} and create it with another --subnet",
 	},
 	{ID: ClusterSubnetHidesServerUnused, Severity: risk},
+	{
+		ID: ClusterClearText, Severity: risk, Check: "clear_text",
+		Problem: "the unencrypted {networks} [one:has][!one:have] members on both sides of the public internet",
+		Effect:  "others can read and forge [one:its][!one:their] packets",
+		Fix: "[!encrypting:run `overlayctl cluster update --encrypt-networks` on a manager, then ]remove [one:it][!one:them] and " +
+			"create [one:it][!one:them] again[ingress: (overlayd creates the ingress network again by itself)]; or connect the " +
+			"hosts by a VPN",
+	},
 	{ID: ClusterKubernetes, Severity: risk, Check: "kubernetes", Problem: "{error}", Fix: "{remedy}"},
 	{
 		ID: ClusterSwarmNotFollowed, Severity: notice, Check: "swarm_not_followed",

@@ -146,15 +146,17 @@ func (x *ErrorInfo) GetField() string {
 }
 
 type InitRequest struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Advertise []string               `protobuf:"bytes,1,rep,name=advertise,proto3" json:"advertise,omitempty"`                   // underlay IP addresses of this host, the preferred one first; empty = automatic
-	Name      string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`                             // node name; empty = automatic
-	VxlanPort uint32                 `protobuf:"varint,3,opt,name=vxlan_port,json=vxlanPort,proto3" json:"vxlan_port,omitempty"` // UDP port for all nodes; 0 = the daemon's underlay.port, or 4789
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Underlay IP addresses of this host, the preferred one first; empty = automatic. A DNS name stands for its addresses, and is followed.
+	Advertise []string `protobuf:"bytes,1,rep,name=advertise,proto3" json:"advertise,omitempty"`
+	Name      string   `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`                             // node name; empty = automatic
+	VxlanPort uint32   `protobuf:"varint,3,opt,name=vxlan_port,json=vxlanPort,proto3" json:"vxlan_port,omitempty"` // UDP port for all nodes; 0 = the daemon's underlay.port, or 4789
 	// Interface names and prefixes that the node's traffic must not leave, at most 32, or only "any". Empty or "auto" = the
 	// interfaces of the node's addresses.
-	Underlay      []string `protobuf:"bytes,4,rep,name=underlay,proto3" json:"underlay,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Underlay        []string `protobuf:"bytes,4,rep,name=underlay,proto3" json:"underlay,omitempty"`
+	EncryptNetworks *bool    `protobuf:"varint,5,opt,name=encrypt_networks,json=encryptNetworks,proto3,oneof" json:"encrypt_networks,omitempty"` // as in Settings
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *InitRequest) Reset() {
@@ -213,6 +215,13 @@ func (x *InitRequest) GetUnderlay() []string {
 		return x.Underlay
 	}
 	return nil
+}
+
+func (x *InitRequest) GetEncryptNetworks() bool {
+	if x != nil && x.EncryptNetworks != nil {
+		return *x.EncryptNetworks
+	}
+	return false
 }
 
 type InitResponse struct {
@@ -773,6 +782,7 @@ type Node struct {
 	BehindNat     bool                   `protobuf:"varint,15,opt,name=behind_nat,json=behindNat,proto3" json:"behind_nat,omitempty"` // it accepts no connections, and its addresses may be those of other nodes too
 	Relay         string                 `protobuf:"bytes,16,opt,name=relay,proto3" json:"relay,omitempty"`                           // "on" or "off"; empty = automatic
 	Relaying      bool                   `protobuf:"varint,17,opt,name=relaying,proto3" json:"relaying,omitempty"`                    // it is one of the nodes that forward frames between others
+	DnsName       *string                `protobuf:"bytes,18,opt,name=dns_name,json=dnsName,proto3,oneof" json:"dns_name,omitempty"`  // the name by which the other nodes look for it; unset = none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -924,6 +934,13 @@ func (x *Node) GetRelaying() bool {
 		return x.Relaying
 	}
 	return false
+}
+
+func (x *Node) GetDnsName() string {
+	if x != nil && x.DnsName != nil {
+		return *x.DnsName
+	}
+	return ""
 }
 
 type ListNodesRequest struct {
@@ -1100,7 +1117,7 @@ type UpdateNodeRequest struct {
 	Role         string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`                 // "worker" or "manager"; empty = unchanged
 	Availability string                 `protobuf:"bytes,3,opt,name=availability,proto3" json:"availability,omitempty"` // "active" or "drain"; empty = unchanged
 	Name         string                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`                 // new name; empty = unchanged
-	// Underlay addresses, the preferred one first, or only "auto" to derive them from the routes; empty = unchanged. This
+	// As in InitRequest, or only "auto" to derive the addresses from the routes; empty = unchanged. This
 	// works only for the local node.
 	Advertise []string `protobuf:"bytes,5,rep,name=advertise,proto3" json:"advertise,omitempty"`
 	// As in InitRequest, but empty = unchanged. This works only for the local node, and needs no manager.
@@ -1340,7 +1357,7 @@ type CreateNetworkRequest struct {
 	Internal         bool                   `protobuf:"varint,12,opt,name=internal,proto3" json:"internal,omitempty"`                                         // containers reach each other and nothing else
 	Metadata         bool                   `protobuf:"varint,13,opt,name=metadata,proto3" json:"metadata,omitempty"`                                         // containers may use a cloud's metadata service, with their host's identity
 	FloodRate        uint32                 `protobuf:"varint,14,opt,name=flood_rate,json=floodRate,proto3" json:"flood_rate,omitempty"`                      // broadcast and multicast limit per host, in frames per second, at most 1,000,000; 0 = each host's cluster.flood_rate
-	Encrypted        bool                   `protobuf:"varint,15,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                                       // encrypt and authenticate traffic between hosts; cannot be changed later
+	Encrypted        bool                   `protobuf:"varint,15,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                                       // encrypt and authenticate traffic between hosts; false = as in Settings; cannot be changed later
 	ServiceAddresses bool                   `protobuf:"varint,16,opt,name=service_addresses,json=serviceAddresses,proto3" json:"service_addresses,omitempty"` // services and aliases get virtual IP addresses
 	Ingress          bool                   `protobuf:"varint,18,opt,name=ingress,proto3" json:"ingress,omitempty"`                                           // it carries the routing mesh of a Docker Swarm, and nothing else
 	IgnoreRoutes     bool                   `protobuf:"varint,19,opt,name=ignore_routes,json=ignoreRoutes,proto3" json:"ignore_routes,omitempty"`             // create it even if this host has routes into the subnets, for example to running pods
@@ -2969,24 +2986,25 @@ func (x *GetClusterStatusResponse) GetStatus() *ClusterStatus {
 
 // ClusterStatus is one node's view of the cluster's health.
 type ClusterStatus struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	Node          *Node                  `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`     // the local node
-	Leader        string                 `protobuf:"bytes,3,opt,name=leader,proto3" json:"leader,omitempty"` // name of the Raft leader; empty = unknown
-	LeaderId      string                 `protobuf:"bytes,4,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
-	Quorum        bool                   `protobuf:"varint,5,opt,name=quorum,proto3" json:"quorum,omitempty"`                                 // whether changes are possible, as far as is known
-	Managers      []*Manager             `protobuf:"bytes,6,rep,name=managers,proto3" json:"managers,omitempty"`                              // empty if no manager is reachable
-	RaftIndex     uint64                 `protobuf:"varint,7,opt,name=raft_index,json=raftIndex,proto3" json:"raft_index,omitempty"`          // index of the last known committed change
-	ReplicaIndex  uint64                 `protobuf:"varint,8,opt,name=replica_index,json=replicaIndex,proto3" json:"replica_index,omitempty"` // index of the last change in this node's replica
-	Nodes         uint64                 `protobuf:"varint,9,opt,name=nodes,proto3" json:"nodes,omitempty"`                                   // counts
-	Networks      uint64                 `protobuf:"varint,10,opt,name=networks,proto3" json:"networks,omitempty"`
-	Endpoints     uint64                 `protobuf:"varint,11,opt,name=endpoints,proto3" json:"endpoints,omitempty"`
-	Problems      []string               `protobuf:"bytes,12,rep,name=problems,proto3" json:"problems,omitempty"` // problems, each with a fix
-	Rules         *Rules                 `protobuf:"bytes,13,opt,name=rules,proto3" json:"rules,omitempty"`
-	Authority     *Authority             `protobuf:"bytes,14,opt,name=authority,proto3" json:"authority,omitempty"`
-	Term          uint64                 `protobuf:"varint,15,opt,name=term,proto3" json:"term,omitempty"` // Raft term, incremented by every election; 0 = unknown
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId       string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Node            *Node                  `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`     // the local node
+	Leader          string                 `protobuf:"bytes,3,opt,name=leader,proto3" json:"leader,omitempty"` // name of the Raft leader; empty = unknown
+	LeaderId        string                 `protobuf:"bytes,4,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
+	Quorum          bool                   `protobuf:"varint,5,opt,name=quorum,proto3" json:"quorum,omitempty"`                                 // whether changes are possible, as far as is known
+	Managers        []*Manager             `protobuf:"bytes,6,rep,name=managers,proto3" json:"managers,omitempty"`                              // empty if no manager is reachable
+	RaftIndex       uint64                 `protobuf:"varint,7,opt,name=raft_index,json=raftIndex,proto3" json:"raft_index,omitempty"`          // index of the last known committed change
+	ReplicaIndex    uint64                 `protobuf:"varint,8,opt,name=replica_index,json=replicaIndex,proto3" json:"replica_index,omitempty"` // index of the last change in this node's replica
+	Nodes           uint64                 `protobuf:"varint,9,opt,name=nodes,proto3" json:"nodes,omitempty"`                                   // counts
+	Networks        uint64                 `protobuf:"varint,10,opt,name=networks,proto3" json:"networks,omitempty"`
+	Endpoints       uint64                 `protobuf:"varint,11,opt,name=endpoints,proto3" json:"endpoints,omitempty"`
+	Problems        []string               `protobuf:"bytes,12,rep,name=problems,proto3" json:"problems,omitempty"` // problems, each with a fix
+	Rules           *Rules                 `protobuf:"bytes,13,opt,name=rules,proto3" json:"rules,omitempty"`
+	Authority       *Authority             `protobuf:"bytes,14,opt,name=authority,proto3" json:"authority,omitempty"`
+	Term            uint64                 `protobuf:"varint,15,opt,name=term,proto3" json:"term,omitempty"`                                                    // Raft term, incremented by every election; 0 = unknown
+	EncryptNetworks *bool                  `protobuf:"varint,16,opt,name=encrypt_networks,json=encryptNetworks,proto3,oneof" json:"encrypt_networks,omitempty"` // as in Settings; unset = false
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ClusterStatus) Reset() {
@@ -3122,6 +3140,13 @@ func (x *ClusterStatus) GetTerm() uint64 {
 		return x.Term
 	}
 	return 0
+}
+
+func (x *ClusterStatus) GetEncryptNetworks() bool {
+	if x != nil && x.EncryptNetworks != nil {
+		return *x.EncryptNetworks
+	}
+	return false
 }
 
 // Rules reports the progress of an upgrade. Nodes with different releases use a cluster version that all of them
@@ -3692,10 +3717,10 @@ func (x *RestoreEffects) GetUnasked() []*MissingNode {
 // WiderProtection is a protection that allows more after a restore, or may.
 type WiderProtection struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// "policy_removed", "policy_audit", "policy_loosened", "internal", "metadata", "encryption", "mesh_addresses", "source_check" or "held".
-	// Later releases may add kinds.
+	// "policy_removed", "policy_audit", "policy_loosened", "internal", "metadata", "encryption", "encrypt_networks", "mesh_addresses",
+	// "source_check" or "held". Later releases may add kinds.
 	Kind          string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	Network       string `protobuf:"bytes,2,opt,name=network,proto3" json:"network,omitempty"` // name
+	Network       string `protobuf:"bytes,2,opt,name=network,proto3" json:"network,omitempty"` // name; empty for a setting of the cluster
 	Name          string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`       // of the policy, service or endpoint; empty for the network itself
 	Text          string `protobuf:"bytes,4,opt,name=text,proto3" json:"text,omitempty"`       // for people; the wording may change
 	unknownFields protoimpl.UnknownFields
@@ -3778,13 +3803,15 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"\vKIND_IN_USE\x10\x06\x12\x10\n" +
 	"\fKIND_REFUSED\x10\a\x12\x14\n" +
 	"\x10KIND_UNAVAILABLE\x10\b\x12\x13\n" +
-	"\x0fKIND_NOT_MEMBER\x10\t\"z\n" +
+	"\x0fKIND_NOT_MEMBER\x10\t\"\xbf\x01\n" +
 	"\vInitRequest\x12\x1c\n" +
 	"\tadvertise\x18\x01 \x03(\tR\tadvertise\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
 	"vxlan_port\x18\x03 \x01(\rR\tvxlanPort\x12\x1a\n" +
-	"\bunderlay\x18\x04 \x03(\tR\bunderlay\"\x85\x01\n" +
+	"\bunderlay\x18\x04 \x03(\tR\bunderlay\x12.\n" +
+	"\x10encrypt_networks\x18\x05 \x01(\bH\x00R\x0fencryptNetworks\x88\x01\x01B\x13\n" +
+	"\x11_encrypt_networks\"\x85\x01\n" +
 	"\fInitResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12%\n" +
@@ -3820,7 +3847,7 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"\x12RotateTokenRequest\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\"F\n" +
 	"\x13RotateTokenResponse\x12/\n" +
-	"\x06tokens\x18\x01 \x01(\v2\x17.overlayd.v1.JoinTokensR\x06tokens\"\xf3\x03\n" +
+	"\x06tokens\x18\x01 \x01(\v2\x17.overlayd.v1.JoinTokensR\x06tokens\"\xa0\x04\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -3842,7 +3869,9 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"behind_nat\x18\x0f \x01(\bR\tbehindNat\x12\x14\n" +
 	"\x05relay\x18\x10 \x01(\tR\x05relay\x12\x1a\n" +
-	"\brelaying\x18\x11 \x01(\bR\brelaying\"\x12\n" +
+	"\brelaying\x18\x11 \x01(\bR\brelaying\x12\x1e\n" +
+	"\bdns_name\x18\x12 \x01(\tH\x00R\adnsName\x88\x01\x01B\v\n" +
+	"\t_dns_name\"\x12\n" +
 	"\x10ListNodesRequest\"<\n" +
 	"\x11ListNodesResponse\x12'\n" +
 	"\x05nodes\x18\x01 \x03(\v2\x11.overlayd.v1.NodeR\x05nodes\"$\n" +
@@ -4014,7 +4043,7 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"\t_deferred\"\x19\n" +
 	"\x17GetClusterStatusRequest\"N\n" +
 	"\x18GetClusterStatusResponse\x122\n" +
-	"\x06status\x18\x01 \x01(\v2\x1a.overlayd.v1.ClusterStatusR\x06status\"\xf8\x03\n" +
+	"\x06status\x18\x01 \x01(\v2\x1a.overlayd.v1.ClusterStatusR\x06status\"\xbd\x04\n" +
 	"\rClusterStatus\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12%\n" +
@@ -4033,7 +4062,9 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"\bproblems\x18\f \x03(\tR\bproblems\x12(\n" +
 	"\x05rules\x18\r \x01(\v2\x12.overlayd.v1.RulesR\x05rules\x124\n" +
 	"\tauthority\x18\x0e \x01(\v2\x16.overlayd.v1.AuthorityR\tauthority\x12\x12\n" +
-	"\x04term\x18\x0f \x01(\x04R\x04term\"\xbf\x01\n" +
+	"\x04term\x18\x0f \x01(\x04R\x04term\x12.\n" +
+	"\x10encrypt_networks\x18\x10 \x01(\bH\x00R\x0fencryptNetworks\x88\x01\x01B\x13\n" +
+	"\x11_encrypt_networks\"\xbf\x01\n" +
 	"\x05Rules\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x16\n" +
 	"\x06newest\x18\x02 \x01(\rR\x06newest\x120\n" +
@@ -4268,12 +4299,15 @@ func file_overlayd_v1_cluster_proto_init() {
 	}
 	file_overlayd_v1_authority_proto_init()
 	file_overlayd_v1_events_proto_init()
+	file_overlayd_v1_cluster_proto_msgTypes[1].OneofWrappers = []any{}
 	file_overlayd_v1_cluster_proto_msgTypes[5].OneofWrappers = []any{}
+	file_overlayd_v1_cluster_proto_msgTypes[12].OneofWrappers = []any{}
 	file_overlayd_v1_cluster_proto_msgTypes[17].OneofWrappers = []any{}
 	file_overlayd_v1_cluster_proto_msgTypes[23].OneofWrappers = []any{}
 	file_overlayd_v1_cluster_proto_msgTypes[28].OneofWrappers = []any{}
 	file_overlayd_v1_cluster_proto_msgTypes[35].OneofWrappers = []any{}
 	file_overlayd_v1_cluster_proto_msgTypes[40].OneofWrappers = []any{}
+	file_overlayd_v1_cluster_proto_msgTypes[43].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
