@@ -51,6 +51,9 @@ var suites = []suite{
 	{target: "e2e", packages: "./bench/internal/diagnosis", folders: []string{
 		"cmd/internal/diagnosis", "cmd/internal/doctor", "internal/diagnosis", "internal/netfilter/firewall",
 	}},
+	{target: "e2e", packages: "./bench/internal/edge", folders: []string{
+		"cmd/internal/agent", "controlplane", "vtep/internal/peers", "vtep/internal/symmetric", "vtep/pathmtu",
+	}},
 	{target: "e2e", packages: "./bench/internal/kubernetes", folders: []string{
 		".ci/image", "cmd/internal/cni", "cmd/internal/kube", "cmd/internal/membership", "cmd/overlayd-kube", "cmd/overlayd-policy",
 		"docs/deploy", "internal/netfilter/enforce", "internal/policy", "vtep/internal/routed",
