@@ -37,6 +37,8 @@ type Config struct {
 	Rules *ruleset.Applier
 	// Scope limits the interfaces by which datagrams leave; nil = any. Only the daemon sets it. See SetScope.
 	Scope *route.Scope
+	// Connections carry datagrams between nodes and hubs where UDP does not pass; nil = there are none. See SetHubs.
+	Connections Connections `json:"-"`
 	// Transient is for a VTEP that leaves nothing behind and does not disturb a daemon on the same host, which needs another port. It
 	// writes no rules, routes or sysctls of the host, so it has no gateway interfaces and no routed networks. Its sandboxes have no
 	// names, and end with the process. After a crash, call RemoveTransient.

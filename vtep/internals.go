@@ -25,7 +25,7 @@ package vtep
 // Where else to look:
 //
 //   - userspace forwarding: worker.go, tapreader.go, tapsender.go, socketreader.go; queueing by flow: intake.go,
-//     interactive.go; frames that wait for a mapping: waits.go
+//     interactive.go; frames that wait for a mapping: waits.go; frames from TLS connections: connections.go
 //   - the fast path: package internal/datapath; sharing the VXLAN port: sharing.go and package internal/datapath/steer
 //   - desired state: spec.go, apply.go (Apply and Prune), validate.go, features.go; package stations (MAC to VTEP)
 //   - containers: packages internal/sandbox (bridge, veths, guard rules) and internal/egress (masquerade, DNAT for

@@ -35,6 +35,9 @@ func (v *VTEP) openPeers() (err error) {
 			v.hooks.SetRoutes(locals, direct, devices)
 		},
 	}
+	if v.cfg.Connections != nil {
+		cfg.SendTLS = v.cfg.Connections.Send
+	}
 	if v.features.on(FeaturePathProbes) {
 		cfg.Probes = &pathmtu.Config{Rekeyed: v.keys.Unknown, Replayed: v.keys.Replayed, SourcePorts: 1}
 		cfg.Probes.Keyless = func(peer netip.Addr) { v.keys.Keyless(peer, time.Now()) }

@@ -29,6 +29,8 @@ func (v *VTEP) Run(ctx context.Context) (err error) {
 		}
 	}()
 	v.keys.Restore(v.list.encryptedPeers(), v.peers.ID)
+	inboxes := &inboxes{nameOf: v.peers.NameOf, counters: &v.counters}
+	defer func() { err = errors.Join(err, inboxes.close()) }()
 	var paused map[*network]*openedTAP
 	v.locked(func() { paused, err = v.workers.start(g, v.list.all(), v.sockets.all()) })
 	if err != nil {
@@ -44,6 +46,7 @@ func (v *VTEP) Run(ctx context.Context) (err error) {
 		v.cfg.Watchdog.Watch(ctx, "VTEP lock", watchdog.Lock, func() { v.locked(v.workers.sync) })
 		return nil
 	})
+	g.Go(func() error { return inboxes.open(v.cfg.Connections, v.workers.list()) })
 	ports, sharing := loop.NewSignal(), loop.NewSignal()
 	g.Go(func() error {
 		repeat(ctx, changes, time.Second, func() { sharing.Notify(); v.reconciler.follow(); ports.Notify() })

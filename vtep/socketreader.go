@@ -17,20 +17,27 @@ import (
 	"github.com/overlayd/overlayd/vtep/underlay"
 )
 
-// socketReader is the ingress half: it receives from one socket and writes to the TAPs.
+// receiver is an *underlay.Receiver or an *underlay.Inbox.
+type receiver interface {
+	FD() int
+	Receive([]forward.Received) (int, error)
+	Buffer(i int) *[]byte
+}
+
+// socketReader is the ingress half: it receives from one socket, or from the TLS connections, and writes to the TAPs.
 type socketReader struct {
 	w        *worker
-	local    netip.Addr
-	receiver *underlay.Receiver
+	local    netip.Addr // invalid = it reads the TLS connections
+	receiver receiver
 	ingress  *forward.Ingress
 	lane     fq.Lane
 	epoch    tables.Epoch // when the socket was last seen empty
 	notified [256]int64   // second of the last key notice, from 1; indexed by the last byte of the host's address
 }
 
-func (w *worker) newSocketReader(e *underlay.Endpoint, i int, class *fq.Class) *socketReader {
+func (w *worker) newReader(local netip.Addr, r receiver, class *fq.Class) *socketReader {
 	in := &socketReader{
-		w: w, local: e.Local, receiver: e.Receivers[i],
+		w: w, local: local, receiver: r,
 		ingress: forward.NewIngress(w.env.tables, &w.env.counters.drops, w.env.counters.samples, forward.Options{
 			Worker: w.index, Port: w.env.vxlanPort, Arena: w.arena, Backlog: w.backlog, MaxSegments: underlay.MaxSegments,
 		}),
@@ -49,6 +56,9 @@ func (in *socketReader) noteEpoch() {
 
 func (in *socketReader) FD() int { return in.receiver.FD() }
 
+// fromUDP reports whether the kernel has seen the datagrams as such. Otherwise they say nothing about its firewall and offloads.
+func (in *socketReader) fromUDP() bool { return in.local.IsValid() }
+
 func (in *socketReader) handle() error { return in.w.intake(&in.lane, in) }
 
 func (in *socketReader) read() (batch, error) {
@@ -61,7 +71,9 @@ func (in *socketReader) read() (batch, error) {
 	for i := range in.w.buffers[:k] {
 		b.add(len(in.w.buffers[i].Data))
 	}
-	in.w.env.port.TakeSegmentSizes(in.w.buffers[:k])
+	if in.fromUDP() {
+		in.w.env.port.TakeSegmentSizes(in.w.buffers[:k])
+	}
 	return b, nil
 }
 
@@ -108,7 +120,9 @@ func (in *socketReader) forward(packets int) {
 	in.relay()
 	in.deliver()
 	in.w.findRequests(in.ingress.Deliveries, env.now())
-	env.fast.Arrived(buffers, in.epoch)
+	if in.fromUDP() {
+		env.fast.Arrived(buffers, in.epoch)
+	}
 	in.noteEpoch()
 	in.sendICMPErrors()
 }
@@ -130,7 +144,8 @@ func (in *socketReader) receivedProbe(p *forward.ProbeDatagram) {
 	if in.local.Is6() {
 		size += header.IPv6Len - header.IPv4MinLen
 	}
-	in.w.env.prober.ReceiveFrom(in.local, pathmtu.Source{Addr: p.Remote, Port: p.Port, Relay: p.Relay}, p.Payload, size)
+	from := pathmtu.Source{Addr: p.Remote, Port: p.Port, Relay: p.Relay, TLS: !in.fromUDP()}
+	in.w.env.prober.ReceiveFrom(in.local, from, p.Payload, size)
 }
 
 // relay sends the datagrams of the last batch that are for other nodes.

@@ -117,7 +117,7 @@ func (o *tapSender) send(decide func()) {
 // Report implements underlay.Reporter.
 func (o *tapSender) Report(s *forward.Send, frames, bytes int, outcome forward.DropReason) {
 	o.egress.Report(s, frames, bytes, outcome)
-	if outcome == forward.NotDropped {
+	if outcome == forward.NotDropped && !o.w.env.sockets.dests[s.VTEP].Connected() { // only UDP has passed the firewall
 		o.n.fast.Tables.Sent(s.VTEP, o.epoch)
 	}
 }

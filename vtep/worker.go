@@ -308,7 +308,7 @@ func (w *worker) serve(n *network) error {
 func (w *worker) listen(e *underlay.Endpoint) error {
 	class := new(fq.Class)
 	for i := w.index; i < len(e.Receivers); i += w.env.workers {
-		if err := w.add(w.newSocketReader(e, i, class)); err != nil {
+		if err := w.add(w.newReader(e.Local, e.Receivers[i], class)); err != nil {
 			return err
 		}
 	}

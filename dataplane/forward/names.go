@@ -272,6 +272,14 @@ var reasons = [NumReasons]struct{ name, help string }{
 		"piece_missing",
 		"A datagram was split for a narrow or relayed path, and one of its pieces did not arrive: the underlay loses packets.",
 	},
+	TLSQueueFull: {
+		"tls_queue_full",
+		"A TLS connection carries the traffic to or from a hub, and is slower than the senders: open the VXLAN port for UDP.",
+	},
+	TLSNoConnection: {
+		"tls_no_connection",
+		"A TLS connection has carried the traffic to or from a hub, and has ended: one of the two nodes is down, or is connecting again.",
+	},
 }
 
 // String returns the stable snake_case name that metrics and listings use.

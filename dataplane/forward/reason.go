@@ -89,5 +89,9 @@ const (
 
 	VPNLoop // between hosts, from or to a port of the VPN that carries the underlay
 
+	// On the TLS connection between a node and a hub.
+	TLSQueueFull    // its queue is full, at either end
+	TLSNoConnection // there is none
+
 	NumReasons // number of reasons; not a reason itself
 )

@@ -5,7 +5,8 @@
 // train is a UDP GSO batch: equal-sized datagrams that are sent (UDP_SEGMENT) or received (UDP_GRO) as one buffer.
 //
 // A path through NAT uses one more source (symmetric.go). A Sender adds the header for a relay, and splits datagrams that are too long
-// for their path (wrap.go).
+// for their path (wrap.go). Where UDP does not pass, it hands trains to a Connection (connection.go), and an Inbox takes the place of the
+// Receiver (inbox.go).
 //
 // Datagrams have DF set and ignore the path MTU learned from ICMP (IP_PMTUDISC_PROBE), because the VTEP determines the
 // size. IP_RECVERR makes the kernel report a full device queue as ENOBUFS instead of dropping silently.

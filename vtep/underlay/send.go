@@ -17,7 +17,7 @@ import (
 
 // Destination is a peer's socket address and the endpoint that sends to it.
 type Destination struct {
-	Endpoint *Endpoint // nil if the peer is unreachable
+	Endpoint *Endpoint // nil if the peer is unreachable by UDP
 	// Outside means that Endpoint is nil because the route to the peer leaves the allowed underlay.
 	Outside bool
 	// Whole is the injection path for unsegmented superframes, with the same addresses and ports. If it is nil, no send
@@ -25,10 +25,11 @@ type Destination struct {
 	Whole     *inject.Path
 	name      [nameLen]byte
 	nameLen   uint32
-	refusal   *refusal  // nil if Endpoint is
-	pools     *pools    // after Avoid; nil = those of Endpoint
-	gsoSource *int      // replaces the pools for messages with several datagrams; nil = nothing does
-	wrap      *wrapping // after Wrap; nil = datagrams go as they are
+	refusal   *refusal   // nil if Endpoint is
+	pools     *pools     // after Avoid; nil = those of Endpoint
+	gsoSource *int       // replaces the pools for messages with several datagrams; nil = nothing does
+	wrap      *wrapping  // after Wrap; nil = datagrams go as they are
+	connected *connected // if not nil, Endpoint is nil
 }
 
 // NewDestination describes the peer at a, reached from e, which has an address of the same family.
@@ -87,6 +88,7 @@ type Sender struct {
 	wait         bool                            // still wait for space in a full socket
 	parts        [][]byte                        // of the message that addWrapped is building
 	pieceHeaders [maxBatch][header.PieceLen]byte // by message
+	train        []byte                          // the message for a Connection
 	// whole injects unsegmented superframes.
 	whole inject.Writer
 }
@@ -121,11 +123,7 @@ func (s *Sender) Send(sends []forward.Send, pieces [][]byte, dest []Destination,
 // add fills in the messages of one send.
 func (s *Sender) add(snd *forward.Send, pieces [][]byte, dest []Destination, to Reporter) {
 	if int(snd.VTEP) >= len(dest) || dest[snd.VTEP].Endpoint == nil {
-		reason := forward.SendUnreachable
-		if int(snd.VTEP) < len(dest) && dest[snd.VTEP].Outside {
-			reason = forward.SendOutsideUnderlay
-		}
-		to.Report(snd, snd.Frames, snd.Bytes, reason)
+		s.addWithoutSocket(snd, pieces, dest, to)
 		return
 	}
 	d := &dest[snd.VTEP]
@@ -159,6 +157,18 @@ func (s *Sender) add(snd *forward.Send, pieces [][]byte, dest []Destination, to 
 		bytes := min(frameBytes(snd, one), unreported) // padding does not count
 		unreported -= bytes
 		s.message(message{send: snd, to: d, frames: 1, bytes: bytes}, one, to)
+	}
+}
+
+// addWithoutSocket handles a send for a peer that UDP does not reach.
+func (s *Sender) addWithoutSocket(snd *forward.Send, pieces [][]byte, dest []Destination, to Reporter) {
+	switch known := int(snd.VTEP) < len(dest); {
+	case known && dest[snd.VTEP].Connected():
+		s.sendConnected(snd, &dest[snd.VTEP], pieces[snd.First:snd.End], to)
+	case known && dest[snd.VTEP].Outside:
+		to.Report(snd, snd.Frames, snd.Bytes, forward.SendOutsideUnderlay)
+	default:
+		to.Report(snd, snd.Frames, snd.Bytes, forward.SendUnreachable)
 	}
 }
 

@@ -35,6 +35,12 @@ func (w *wrapping) applies(snd *forward.Send) bool {
 
 func (w *wrapping) splits(size int) bool { return w.room > 0 && size > w.room }
 
+// pieces returns into how many pieces a datagram is split.
+func (w *wrapping) pieces(size int) int {
+	room := max(1, w.room-header.PieceLen)
+	return (size + room - 1) / room
+}
+
 // addWrapped fills in the messages of a send to which d.wrap applies. segment allows UDP GSO.
 func (s *Sender) addWrapped(snd *forward.Send, d *Destination, parts [][]byte, segment bool, to Reporter) {
 	relay, most := d.wrap.relay, 1
@@ -61,8 +67,8 @@ func (s *Sender) addWrapped(snd *forward.Send, d *Destination, parts [][]byte, s
 
 // split fills in one message for each piece of the datagram in parts. m describes that datagram, and only the last piece reports it.
 func (s *Sender) split(m message, parts [][]byte, to Reporter) {
-	total, room := length(parts), max(1, m.to.wrap.room-header.PieceLen)
-	count := (total + room - 1) / room
+	total := length(parts)
+	count := m.to.wrap.pieces(total)
 	if count > header.MaxPieces {
 		to.Report(m.send, m.frames, m.bytes, forward.SendTooBig)
 		return

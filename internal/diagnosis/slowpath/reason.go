@@ -54,6 +54,7 @@ const (
 	NoEntry
 	LookupFailed
 	Relayed
+	TLS
 
 	// Only networks have this one. It applies to some of their ports.
 	PortSettings

@@ -72,6 +72,7 @@ var texts = [NumIDs]struct{ name, text, fix string }{
 	NoEntry:      {"no_entry", "the BPF maps have no entry for the peer", "if this lasts, see the daemon's log"},
 	LookupFailed: {"lookup_failed", "the lookup of the route or the IPsec policies fails", ""},
 	Relayed:      {"relayed", "a relay carries the traffic to the peer", "`overlayctl peers` says why there is no direct path"},
+	TLS:          {"tls", "a TLS connection carries the traffic to the peer", "open the VXLAN port for UDP"},
 
 	PortSettings: {
 		"port_settings", "the traffic of the port {device} takes the bridge, because of a setting that overlayd has not made", "",

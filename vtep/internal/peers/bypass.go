@@ -1,6 +1,7 @@
 package peers
 
 import (
+	"cmp"
 	"log/slog"
 	"net/netip"
 	"slices"
@@ -81,6 +82,7 @@ type destination struct {
 	local, remote netip.Addr
 	port          uint16     // as in pathmtu.Choice
 	forwardTo     netip.Addr // the peer's name, if remote is a relay
+	tlsNode       netip.Addr // the node whose TLS connection takes the datagrams; invalid = they go by UDP
 	room          int        // longer datagrams are split; 0 = none can be longer than the path
 	deadPorts     uint32
 	outside       bool
@@ -91,6 +93,9 @@ func (p *peer) destination() destination {
 	d := destination{local: s.Local, remote: s.Remote, port: s.Port, deadPorts: p.deadPorts, outside: p.outside}
 	if s.Relay.IsValid() {
 		d.forwardTo = s.Address
+	}
+	if s.TLS {
+		d.tlsNode = cmp.Or(s.Relay, s.Address)
 	}
 	if path := (size{s.PathMTU, p.family, p.splits}); s.Relay.IsValid() || path.needsPieces() {
 		d.room = path.datagramRoom()
@@ -107,6 +112,11 @@ func (t *Table) publish() {
 			devices = append(devices, d)
 		}
 		to := p.destination()
+		if to.tlsNode.IsValid() {
+			dests[id] = underlay.NewConnectedDestination(t.connections.to(to.tlsNode))
+			dests[id].Wrap(to.forwardTo, to.room)
+			continue
+		}
 		noPath := addr.IsPlaceholder(to.remote) || t.host.endpoints.At(to.remote) != nil // a node at another site may have this address
 		if to.outside || noPath {
 			dests[id].Outside = to.outside
@@ -185,6 +195,9 @@ func (f *fastRoutes) firstUplink() int {
 
 func (f *fastRoutes) findBypass(s *nexthop.Survey, p *peer) (b bypass) {
 	remote := p.status.Remote
+	if p.status.TLS { // probes over UDP go on, and need the program on the uplink
+		return bypass{device: cmp.Or(p.bypass.device, f.firstUplink()), reason: slowpath.Reason{ID: slowpath.TLS}}
+	}
 	if addr.IsPlaceholder(remote) { // its first probe needs the program on the uplink, if the port is shared
 		return bypass{device: f.firstUplink(), reason: slowpath.Reason{ID: slowpath.NoRoute}}
 	}

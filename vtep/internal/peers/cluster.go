@@ -25,7 +25,7 @@ func newCluster() cluster {
 
 func (c *cluster) setNodes(nodes []Node) (changed []netip.Addr) {
 	for _, n := range nodes {
-		if slices.Equal(c.nodes[n.Address].Candidates, n.Candidates) {
+		if old := c.nodes[n.Address]; old.ID == n.ID && slices.Equal(old.Candidates, n.Candidates) {
 			continue
 		}
 		if len(changed) == 0 { // callers of Table.Nodes keep the old map
@@ -127,6 +127,7 @@ func (t *Table) SetHubs(hubs []pathmtu.Hub) {
 func (t *Table) followCluster() {
 	_, relays := t.cluster.hub(t.cluster.self)
 	t.cfg.Tables.SetRelaying(relays)
+	t.connections.follow(&t.cluster)
 	t.feed()
 	t.update(t.peers...)
 	t.updateExpected()

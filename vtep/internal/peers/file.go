@@ -52,7 +52,7 @@ func (t *Table) provenTo(name netip.Addr) (provenPath, bool) {
 // unless the peer answers at another address or the route has another source.
 func (t *Table) restored(p *peer, c *pathmtu.Choice) (provenPath, bool) {
 	known, ok := t.provenTo(p.status.Address)
-	answersElsewhere := c.State == pathmtu.StateReachable && (c.Remote != known.Remote || c.Relay.IsValid())
+	answersElsewhere := c.State == pathmtu.StateReachable && (c.Remote != known.Remote || c.Relay.IsValid() || c.TLS)
 	if !ok || !known.restored || answersElsewhere {
 		return known, false
 	}

@@ -69,6 +69,7 @@ func (t *Table) Refresh() {
 func (t *Table) RefreshNodes(names ...netip.Addr) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.connections.follow(&t.cluster)
 	t.feed()
 	t.update(t.find(names...)...)
 }
@@ -97,6 +98,21 @@ func (t *Table) update(peers ...*peer) {
 	t.cfg.Fast.SyncPeers()
 }
 
+// routeOf returns the route of the datagrams for a peer, which go to remote.
+func (t *Table) routeOf(p *peer, c *pathmtu.Choice, remote netip.Addr, isRestored bool) (link.Route, error) {
+	switch {
+	case isRestored: // Table.restored has just looked it up
+		return p.known.route, p.known.err
+	case c.TLS: // the connection works whatever the route of UDP is
+		p.known = lookups{}
+		if c.Relay.IsValid() {
+			return link.Route{Src: c.Local, Device: c.Device, MTU: c.Underlay + header.RelayLen}, nil
+		}
+		return link.Route{Src: c.Local, Device: c.Device, MTU: c.Underlay}, nil
+	}
+	return t.routeTo(p, remote)
+}
+
 // readRoute looks up the route to a peer, and returns its address and path MTU for the forwarding tables.
 func (t *Table) readRoute(p *peer) forward.VTEPAddress {
 	name := p.status.Address
@@ -104,19 +120,16 @@ func (t *Table) readRoute(p *peer) forward.VTEPAddress {
 	restored, isRestored := t.restored(p, &c)
 	a := t.addressOf(p, &c, probed)
 	if isRestored {
-		a.Addr, a.Shared, a.Relayed, c.Relay = restored.Remote, false, false, netip.Addr{}
+		a.Addr, a.Shared, a.Relayed, c.Relay, c.TLS = restored.Remote, false, false, netip.Addr{}, false
 		if c.State != pathmtu.StateReachable {
 			a.Splits = restored.Splits && a.Node
 		}
 	}
-	r, err := p.known.route, p.known.err // restored has just looked it up
-	if !isRestored {
-		r, err = t.routeTo(p, a.Addr)
-	}
+	r, err := t.routeOf(p, &c, a.Addr, isRestored)
 	p.outside, p.splits = isOutside(err), a.Splits
 	s := Status{
 		Address: name, Remote: a.Addr, Local: r.Src, Device: r.Device, UnderlayMTU: r.MTU, Learned: LearnedRoute,
-		Port: c.Port, Relay: c.Relay,
+		Port: c.Port, Relay: c.Relay, TLS: c.TLS,
 	}
 	if a.Relayed && err == nil {
 		s.UnderlayMTU -= header.RelayLen // as in the path MTU, so that the header does not pass for a narrow hop
@@ -145,6 +158,8 @@ func (t *Table) readRoute(p *peer) forward.VTEPAddress {
 	}
 	if err == nil {
 		p.routed = true
+	}
+	if err == nil && !c.TLS {
 		t.cfg.Health.SetText(narrowDevice, "device "+r.Device, textIf(route < fallbackPath, route),
 			"device", r.Device, "underlay_mtu", r.MTU)
 	}
@@ -167,7 +182,7 @@ func (t *Table) addressOf(p *peer, c *pathmtu.Choice, probed bool) forward.VTEPA
 	case probed:
 		a.Addr, a.Accept, a.AcceptPorts, a.Batches = c.Remote, c.Accept, c.AcceptPorts, c.Batches
 		a.Relayed, a.Splits = c.Relay.IsValid(), c.Splits
-		a.Shared = a.Relayed || addr.IsPlaceholder(name)
+		a.Shared = a.Relayed || c.TLS || addr.IsPlaceholder(name)
 	case addr.IsPlaceholder(name): // its private addresses may be any host's
 		a.Addr, a.Splits = name, a.Node
 	default:

@@ -49,8 +49,11 @@ type Status struct {
 
 	Port   uint16     // outer destination port, if either end is behind NAT; otherwise 0
 	Relay  netip.Addr // identifies the relay at Remote, whose header UnderlayMTU and PathMTU leave out; invalid = the path is direct
-	Why    string     // why the path is relayed, or how it passes NAT; "" for other paths
+	Why    string     // why the path is relayed or takes TLS, or how it passes NAT; "" for other paths
 	Splits bool       // datagrams that exceed the path are split, so OverlayMTU is at least 1280, and includes a relay's header
+	// TLS says that the datagrams take the TLS connection to the relay, or else to the peer. The addresses and sizes are those of the
+	// UDP path that it stands in for. Without one, Remote may be unspecified.
+	TLS bool
 }
 
 // How a path MTU was learned.
@@ -90,17 +93,18 @@ type PathStatus struct {
 	Heard       time.Time // when its last probe or acknowledgement came; zero = never
 	Busy        bool      // unicast frames went there in the last few seconds; false without path probes
 
-	Port   uint16 // these four are as in Status
+	Port   uint16 // these five are as in Status
 	Relay  netip.Addr
 	Why    string
 	Splits bool
+	TLS    bool
 }
 
 // CandidateStatus is one underlay address of a remote VTEP.
 type CandidateStatus struct {
 	Remote  netip.Addr
 	Local   netip.Addr    // outer source address; invalid without a route
-	Origin  string        // "stated" (configured), "observed": its probes came from there, or "relay"
+	Origin  string        // "stated" (configured), "observed": its probes came from there, "relay" or "tls"
 	State   string        // "reachable", "unanswered", "lost", "no route" or StateNotProbed
 	RTT     time.Duration // minimum of the recent samples; 0 = unknown
 	PathMTU mtu.PathMTU
@@ -154,7 +158,7 @@ func (t *Table) statuses(probed map[netip.Addr]*pathmtu.PeerStatus) (out []Statu
 		if heard := t.cfg.Tables.VTEP(p.id).Heard(); heard != 0 {
 			s.Heard = t.cfg.Start.Add(time.Duration(heard))
 		}
-		if e, ok := errs[s.Remote]; ok && s.Problem == "" && time.Since(e.Time) < icmpErrorAge && e.Time.After(s.Heard) {
+		if e, ok := errs[s.Remote]; ok && !s.TLS && s.Problem == "" && time.Since(e.Time) < icmpErrorAge && e.Time.After(s.Heard) {
 			s.Problem, s.ICMPError = icmpProblem(e.Err), e.Err
 		}
 		out = append(out, s)
@@ -181,7 +185,9 @@ func (p *peer) networkNames() []string {
 // A peer that answers probes is only idle, so a reading within filterEvery is enough for it.
 func (t *Table) explainSilence(all []Status) {
 	now := time.Now()
-	silent := func(s Status) bool { return s.Problem == "" && s.Remote.Is4() && now.Sub(s.Heard) > silentAfter }
+	silent := func(s Status) bool {
+		return s.Problem == "" && !s.TLS && s.Remote.Is4() && now.Sub(s.Heard) > silentAfter
+	}
 	answers := func(c CandidateStatus) bool { return c.Chosen && c.State == pathmtu.StateReachable.String() }
 	cutOff := func(s Status) bool { return silent(s) && !slices.ContainsFunc(s.Candidates, answers) }
 	if now.Sub(t.filter.read) >= filterEvery || slices.ContainsFunc(all, cutOff) {
@@ -211,6 +217,7 @@ func (t *Table) Paths() []PathStatus {
 			all[name] = &Status{
 				Address: name, Remote: s.Remote, Local: s.Local, Device: s.Device, UnderlayMTU: s.Underlay, PathMTU: s.Path,
 				Learned: s.Learned.String(), Candidates: candidatesOf(s), Port: s.Port, Relay: s.Relay, Why: s.Why, Splits: s.Splits,
+				TLS: s.TLS,
 			}
 		}
 	}
@@ -248,7 +255,7 @@ func pathOf(s *Status) PathStatus {
 	p := PathStatus{
 		Peer: s.Address, Remote: s.Remote, Local: s.Local, Device: s.Device, UnderlayMTU: s.UnderlayMTU, PathMTU: s.PathMTU,
 		Learned: s.Learned, Candidates: s.Candidates, Networks: s.Networks, Problem: s.Problem, ICMPError: s.ICMPError,
-		Port: s.Port, Relay: s.Relay, Why: s.Why, Splits: s.Splits,
+		Port: s.Port, Relay: s.Relay, Why: s.Why, Splits: s.Splits, TLS: s.TLS,
 	}
 	if addr.IsPlaceholder(s.Remote) { // a missing path has no sizes
 		p.PathMTU, p.Problem = 0, errNoPath.Error()

@@ -33,6 +33,9 @@ type Config struct {
 	// Symmetric gets the endpoints that have to send from the VXLAN port, before they do. It must not call the Table, and may be nil.
 	Symmetric func(endpoints []*underlay.Endpoint, behindNAT bool)
 
+	// SendTLS sends a message on the TLS connection to the node with an ID; nil = there are no such connections.
+	SendTLS func(node uint64, message []byte) forward.DropReason
+
 	Fast     *tables.Tables // nil = there is no fast path
 	FastPath func() bool    // reports whether the fast path still works
 	// Publish gets the new destinations and fast-path routes, both indexed by fdb.VTEPID, and the Ethernet devices that lead to
@@ -50,15 +53,18 @@ type Node struct {
 	// Candidates are its underlay addresses in order of preference, Address among them; empty = Address alone. If Address is a
 	// placeholder (addr.IsPlaceholder), the host is behind NAT, and the others are private addresses that may lead to it.
 	Candidates []netip.Addr
+	// ID identifies its TLS connection; 0 = it has none.
+	ID uint64
 }
 
 // Table holds the remote VTEPs. Each of its parts has one job, and none of them knows the Table.
 type Table struct {
 	Prober *pathmtu.Prober // nil = path probes are off
 
-	cfg  Config
-	host host
-	wake loop.Signal // of Run
+	cfg         Config
+	host        host
+	connections connections
+	wake        loop.Signal // of Run
 
 	mu       sync.Mutex
 	peers    []*peer        // indexed by fdb.VTEPID
@@ -93,7 +99,7 @@ type peer struct {
 func New(cfg Config, endpoints Endpoints) (*Table, error) {
 	t := &Table{
 		cfg: cfg, host: host{port: cfg.Port, endpoints: endpoints}, wake: loop.NewSignal(),
-		cluster: newCluster(), networks: newNetworks(), proven: provenPaths{},
+		connections: connections{send: cfg.SendTLS}, cluster: newCluster(), networks: newNetworks(), proven: provenPaths{},
 	}
 	t.fast = fastRoutes{cfg: &t.cfg, host: &t.host, routes: &t.routes}
 	t.fast.open()
@@ -101,7 +107,11 @@ func New(cfg Config, endpoints Endpoints) (*Table, error) {
 		return t, nil
 	}
 	t.proven = loadPaths(cfg.File, cfg.Log)
-	return t, t.openProber(*cfg.Probes)
+	probes := *cfg.Probes
+	if cfg.SendTLS != nil {
+		probes.SendTLS = t.connections.sendProbe
+	}
+	return t, t.openProber(probes)
 }
 
 // Close forgets the members of all networks, so that Peers lists none. Run must have returned.

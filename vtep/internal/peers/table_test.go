@@ -92,7 +92,7 @@ func (r *rig) report(c pathmtu.Choice) {
 }
 
 func (r *rig) setNode(name netip.Addr, candidates ...netip.Addr) {
-	r.RefreshNodes(r.SetNodes(Node{name, candidates})...)
+	r.RefreshNodes(r.SetNodes(Node{Address: name, Candidates: candidates})...)
 }
 
 // want checks where datagrams to the first peer go, their size, and the MTU of blue.
