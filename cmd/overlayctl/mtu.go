@@ -138,6 +138,9 @@ func (a *app) printPaths(paths []*overlaydv1.Path) error {
 		} else if p.Remote != "" && p.Remote != p.Peer {
 			notes = append(notes, "reached at "+p.Remote)
 		}
+		if p.GetTls() {
+			notes = append(notes, "over TLS, with the sizes of UDP")
+		}
 		if p.Splits {
 			notes = append(notes, "packets above the path MTU are split")
 		}

@@ -25,7 +25,8 @@ func (a *app) peersCommand() *cobra.Command {
 several addresses, they are listed in order of preference, each unused one with
 the reason. STATE shows measured packet loss and source ports that hash onto a
 dead path. For a path through NAT or a relay, a line below the peer names the
-node, and says whether the path is direct or relayed, and why.
+node, and says whether the path is direct or relayed, whether it takes a TLS
+connection, and why.
 
 On a terminal, a line below a peer says why its traffic takes the slow path, and
 -o wide adds its frames on the slow path by reason. -o json has both.`,
@@ -85,7 +86,7 @@ func lossText(l *overlaydv1.PathLoss) string {
 	return strings.Join(facts, "; ")
 }
 
-// pathLines describes a path through NAT or a relay. It returns nil for other paths.
+// pathLines describes a path through NAT, a relay or a TLS connection. It returns nil for other paths.
 func pathLines(p *overlaydv1.Peer) []string {
 	if p.PathReason == "" {
 		return nil
@@ -93,6 +94,9 @@ func pathLines(p *overlaydv1.Peer) []string {
 	kind := "direct"
 	if p.Relay != "" {
 		kind = "relayed by " + p.Relay
+	}
+	if p.GetTls() {
+		kind += " over TLS"
 	}
 	return []string{fmt.Sprintf("node %s, %s: %s", cmp.Or(p.Node, p.Address), kind, p.PathReason)}
 }
@@ -102,6 +106,8 @@ func candidateName(c *overlaydv1.Candidate) string {
 	switch {
 	case c.Relay != "":
 		return "relay " + c.Relay
+	case c.Origin == originTLS:
+		return "TLS connection"
 	case c.Port != 0:
 		return net.JoinHostPort(c.Remote, strconv.Itoa(int(c.Port)))
 	}
@@ -151,6 +157,7 @@ func candidateLines(p *overlaydv1.Peer) []string {
 // Values that the daemon reports for candidates and paths.
 const (
 	originObserved  = "observed"
+	originTLS       = "tls"
 	learnedProbe    = "probe"
 	stateReachable  = "reachable"
 	stateUnanswered = "unanswered"

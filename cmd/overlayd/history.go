@@ -344,7 +344,7 @@ func dropCause(r forward.DropReason) cause.ID {
 		return ""
 	case forward.BadChecksum, forward.BUMRateLimited, forward.SealForged, forward.SendNoBuffer, forward.SendDenied, forward.SendUnreachable,
 		forward.SendOutsideUnderlay, forward.SendFailed, forward.TAPDown, forward.TAPFull, forward.TAPRejected,
-		forward.RelayNoPath, forward.PieceMissing:
+		forward.RelayNoPath, forward.PieceMissing, forward.TLSQueueFull, forward.TLSNoConnection:
 		return cause.EventFrames
 	}
 	return cause.EventFramesRefused

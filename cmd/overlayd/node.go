@@ -168,7 +168,7 @@ func (n *node) Peers() []*overlaydv1.Peer {
 			Problem:      cmp.Or(p.Problem, rules.Silence(p.Candidates)),
 			LastHeard:    timestamp(p.Heard),
 
-			RemoteAddress: addressText(p.Remote),
+			RemoteAddress: remoteText(p.Remote),
 			PathMtu:       uint32(p.PathMTU),
 			Candidates:    candidates(p.Candidates, names),
 			Loss:          convert.Loss(p.Loss),
@@ -177,6 +177,7 @@ func (n *node) Peers() []*overlaydv1.Peer {
 			SlowPathCounts: convert.SlowFrames(&p.SlowFrames),
 
 			Path: pathKind(&p), Relay: names.of(p.Relay), RemotePort: uint32(p.Port), PathReason: p.Why, Node: names[p.Address],
+			Tls: trueOrUnset(p.TLS),
 		})
 	}
 	return out

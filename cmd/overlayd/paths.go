@@ -37,7 +37,7 @@ func (n *node) Paths() []*overlaydv1.Path {
 	for _, p := range n.tun.Paths() {
 		path := &overlaydv1.Path{
 			Peer:        p.Peer.String(),
-			Remote:      addressText(p.Remote),
+			Remote:      remoteText(p.Remote),
 			Local:       addressText(p.Local),
 			Device:      p.Device,
 			UnderlayMtu: uint32(p.UnderlayMTU),
@@ -56,6 +56,7 @@ func (n *node) Paths() []*overlaydv1.Path {
 			Problem:     p.Problem,
 			Relay:       names.of(p.Relay),
 			Splits:      p.OverlayMTU > p.Unsplit(),
+			Tls:         trueOrUnset(p.TLS),
 		}
 		for _, term := range p.Overhead {
 			path.Overhead = append(path.Overhead, &overlaydv1.OverheadTerm{Name: term.Name, Bytes: uint32(term.Bytes)})
@@ -92,10 +93,26 @@ func pathKind(p *vtep.PeerStatus) string {
 	switch {
 	case p.Relay.IsValid():
 		return "relayed"
-	case p.Device == "":
+	case p.Device == "" && !p.TLS:
 		return ""
 	}
 	return "direct"
+}
+
+// remoteText returns "" for a peer whose address is unknown, because only its TLS connection has reached this host.
+func remoteText(a netip.Addr) string {
+	if a.IsUnspecified() {
+		return ""
+	}
+	return addressText(a)
+}
+
+// trueOrUnset returns the value of an optional field that JSON shows only if it is true.
+func trueOrUnset(is bool) *bool {
+	if !is {
+		return nil
+	}
+	return &is
 }
 
 // nodeNames has the names of the nodes by the addresses that identify them.
@@ -120,7 +137,7 @@ func candidates(in []vtep.CandidateStatus, names nodeNames) []*overlaydv1.Candid
 	var out []*overlaydv1.Candidate
 	for _, c := range in {
 		row := &overlaydv1.Candidate{
-			Remote: c.Remote.String(), Local: addressText(c.Local), Origin: c.Origin, State: c.State,
+			Remote: remoteText(c.Remote), Local: addressText(c.Local), Origin: c.Origin, State: c.State,
 			PathMtu: uint32(c.PathMTU), Chosen: c.Chosen, Why: c.Why, SeenAs: addressText(c.SeenAs),
 			Port: uint32(c.Port), Relay: names.of(c.Relay),
 		}

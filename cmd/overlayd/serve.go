@@ -178,6 +178,10 @@ func (p *process) serveVTEP(ctx context.Context, stopping func()) (err error) {
 	p.readFormer(facts.HasAddress)
 	tunCfg := vtepConfig(p.cfg, p.log)
 	tunCfg.Store, tunCfg.Watchdog = p.store, p.watchdog
+	connections := new(hubConnections)
+	if p.cfg.DataDir != "" {
+		tunCfg.Connections = connections
+	}
 	if p.sys.host != nil {
 		p.rules = ruleset.New(p.log)
 		tunCfg.Rules = p.rules
@@ -193,6 +197,9 @@ func (p *process) serveVTEP(ctx context.Context, stopping func()) (err error) {
 
 	if err := p.openMember(); err != nil {
 		return err
+	}
+	if p.member != nil {
+		connections.cp.Store(p.member.cp)
 	}
 	if err := p.checkMembership(); err != nil {
 		return err

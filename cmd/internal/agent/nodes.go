@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strconv"
 
 	"github.com/overlayd/overlayd/cmd/internal/agent/keyexchange"
 	"github.com/overlayd/overlayd/controlplane/state"
@@ -74,6 +75,7 @@ func (ns *nodes) configure(v *view, ids []string) (wanted []vtep.Node, failed ma
 		n := vtep.Node{Address: v.peer(id)}
 		if n.Address.IsValid() {
 			n.Candidates = v.candidates(id)
+			n.ID, _ = strconv.ParseUint(id, 16, 64) // the state has checked it
 		}
 		wanted = append(wanted, n)
 		if n.Address.IsValid() && !slices.Equal(ns.set[id].Candidates, n.Candidates) {

@@ -285,6 +285,11 @@ overlayd_peer_path_mtu_bytes{peer="192.0.2.4"} 1500
 overlayd_peer_relayed{peer="192.0.2.2"} 0
 overlayd_peer_relayed{peer="192.0.2.3"} 0
 overlayd_peer_relayed{peer="192.0.2.4"} 0
+# HELP overlayd_peer_tls Whether a TLS connection carries the traffic to the peer or its relay, because UDP does not pass.
+# TYPE overlayd_peer_tls gauge
+overlayd_peer_tls{peer="192.0.2.2"} 0
+overlayd_peer_tls{peer="192.0.2.3"} 0
+overlayd_peer_tls{peer="192.0.2.4"} 0
 # HELP overlayd_peer_path_proven Whether probes have confirmed the path MTU to the peer. If not, the route MTU is in use or the search is still running.
 # TYPE overlayd_peer_path_proven gauge
 overlayd_peer_path_proven{peer="192.0.2.2"} 1

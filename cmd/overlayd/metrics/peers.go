@@ -94,7 +94,7 @@ func (s *snapshot) keepWorst() {
 type peerTotals struct {
 	peers, unreachable, slow              int
 	busy, silent, lossy, narrow, unproven int
-	relayed                               int
+	relayed, tls                          int
 
 	leastMTU, mostRTT, mostLoss float64
 }
@@ -117,6 +117,7 @@ func totalsOf(peers []vtep.PeerStatus, paths []vtep.PathStatus) (t peerTotals) {
 		count(&t.lossy, isLossy(p))
 		count(&t.narrow, isNarrow(p))
 		count(&t.relayed, p.Relay.IsValid())
+		count(&t.tls, p.TLS)
 		count(&t.unproven, !isProven(p))
 		if size := float64(p.PathMTU); size > 0 && (t.leastMTU == 0 || size < t.leastMTU) {
 			t.leastMTU = size
@@ -135,7 +136,7 @@ func peerConditions(s *snapshot, add add) {
 	t := &s.totals
 	for condition, n := range map[string]int{
 		"busy": t.busy, "unreachable": t.unreachable, "silent": t.silent, "lossy": t.lossy, "narrow": t.narrow,
-		"unproven": t.unproven, "slow_path": t.slow, "relayed": t.relayed,
+		"unproven": t.unproven, "slow_path": t.slow, "relayed": t.relayed, "tls": t.tls,
 	} {
 		add(float64(n), condition)
 	}

@@ -15,7 +15,7 @@ const summaryMetrics = `# HELP overlayd_peers Peers that share a network with th
 # TYPE overlayd_peers gauge
 overlayd_peers 2
 # HELP overlayd_peers_by_condition Peers that are busy, unreachable, silent to probes, lossy, narrow, relayed, unproven in their path MTU, ` +
-	`or on the slow_path. A peer may count in several.
+	`on the slow_path, or reached by tls. A peer may count in several.
 # TYPE overlayd_peers_by_condition gauge
 overlayd_peers_by_condition{condition="busy"} 0
 overlayd_peers_by_condition{condition="lossy"} 0
@@ -23,6 +23,7 @@ overlayd_peers_by_condition{condition="narrow"} 0
 overlayd_peers_by_condition{condition="relayed"} 0
 overlayd_peers_by_condition{condition="silent"} 0
 overlayd_peers_by_condition{condition="slow_path"} 1
+overlayd_peers_by_condition{condition="tls"} 0
 overlayd_peers_by_condition{condition="unproven"} 2
 overlayd_peers_by_condition{condition="unreachable"} 1
 # HELP overlayd_peers_path_mtu_min_bytes Smallest path MTU to any peer.

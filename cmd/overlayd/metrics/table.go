@@ -180,7 +180,7 @@ var table = []metric{
 	{
 		"peers_by_condition",
 		"Peers that are busy, unreachable, silent to probes, lossy, narrow, relayed, unproven in their path MTU, " +
-			"or on the slow_path. A peer may count in several.",
+			"on the slow_path, or reached by tls. A peer may count in several.",
 		[]string{"condition"}, peerConditions,
 	},
 	extreme("peers_path_mtu_min_bytes", "Smallest path MTU to any peer.", func(t *peerTotals) float64 { return t.leastMTU }),
@@ -204,6 +204,8 @@ var table = []metric{
 		}),
 	perPath("peer_relayed", "Whether a relay carries the traffic to the peer, because no direct path answers.",
 		func(p *vtep.PathStatus) (float64, bool) { return flag(p.Relay.IsValid()), true }),
+	perPath("peer_tls", "Whether a TLS connection carries the traffic to the peer or its relay, because UDP does not pass.",
+		func(p *vtep.PathStatus) (float64, bool) { return flag(p.TLS), true }),
 	perPath("peer_path_loss_ratio", "Round-trip loss ratio of test packets to the peer in the last measurement.",
 		func(p *vtep.PathStatus) (float64, bool) { return p.Loss.Ratio(), p.Loss.Sent > 0 }),
 	perPath("peer_path_dead_source_ports", "UDP source ports whose packets do not reach the peer, "+
@@ -367,6 +369,8 @@ func candidateLabel(c *vtep.CandidateStatus) string {
 	switch {
 	case c.Relay.IsValid():
 		return "relay " + c.Relay.String()
+	case c.Origin == pathmtu.OriginTLS.String():
+		return c.Origin
 	case c.Port != 0:
 		return netip.AddrPortFrom(c.Remote, c.Port).String()
 	}

@@ -64,7 +64,7 @@ func (s *Service) tight() []string {
 	for _, p := range paths {
 		var found string
 		switch {
-		case p.Problem != "" || !agent.Reachable(&p):
+		case p.Problem != "" || p.TLS || !agent.Reachable(&p):
 			continue
 		case p.Relay.IsValid() && int(p.PathMTU) == int(p.UnderlayMTU):
 			continue // it carries as much as the path to the relay

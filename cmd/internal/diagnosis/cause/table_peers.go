@@ -33,6 +33,8 @@ const (
 	NATPeer                ID = "nat.peer"
 	NATNoPath              ID = "nat.no_path"
 	Relayed                ID = "relayed"
+	UDPBlocked             ID = "udp_blocked"
+	UDPBlockedFirewall     ID = "udp_blocked.firewall"
 	PathLoss               ID = "path_loss"
 	PathLossFirewall       ID = "path_loss.firewall"
 	PathLossQdisc          ID = "path_loss.qdisc"
@@ -239,6 +241,19 @@ var _ = register([]Entry{
 		Problem:  "{path} does not work, so {relay} relays the traffic: {reason}",
 		Effect:   "traffic between these hosts is slower, and depends on a relay",
 		Fix:      "open UDP port {port} between the hosts, or repair the route; `overlayctl peers` shows each address",
+	},
+	{
+		ID:       UDPBlocked,
+		Severity: risk,
+		Problem:  "{path} does not pass UDP port {port}, so a TLS connection carries the traffic",
+		Effect:   "this traffic is slower, and one lost packet delays all of it",
+		Fix: "let the node send UDP to port {port} of the hubs and get their replies: " +
+			"check its router, the firewalls of both hosts, and the security groups of a cloud",
+	},
+	{
+		ID:      UDPBlockedFirewall,
+		Problem: ownFirewall + "; a TLS connection carries the traffic with {peers}",
+		Fix:     openForPeers,
 	},
 	{
 		ID:       PathLoss,

@@ -83,14 +83,19 @@ func (w *walk) cross(ctx context.Context, host Host, d *vtep.Departure) {
 	w.addArrival(host, peer, res)
 }
 
-// addPathKind adds a step for a path through NAT or a relay.
+// addPathKind adds a step for a path through NAT, a relay or a TLS connection.
 func (w *walk) addPathKind(p *vtep.PathStatus) {
 	if p.Why == "" {
 		return
 	}
 	decision := fmt.Sprintf("the path is direct, to %v", netip.AddrPortFrom(p.Remote, p.Port))
-	if p.Relay.IsValid() {
+	switch {
+	case p.Relay.IsValid() && p.TLS:
+		decision = "the path is relayed by " + w.peerName(p.Relay) + ", over the TLS connection to that hub"
+	case p.Relay.IsValid():
 		decision = "the path is relayed by " + w.peerName(p.Relay)
+	case p.TLS:
+		decision = "the path is the TLS connection between the two nodes"
 	}
 	w.here("path to "+w.peerName(p.Peer), verdict.Passes("relay", decision, p.Why))
 }
@@ -116,7 +121,7 @@ func (w *walk) askArrival(ctx context.Context, n *statev1.Node, d *vtep.Departur
 // sourceOf returns the address by which the peer knows that a datagram is this host's.
 func (x *Explainer) sourceOf(d *vtep.Departure) string {
 	id, _ := x.Cluster.Self()
-	if self := x.Cluster.Tables().Node(id); self.GetBehindNat() {
+	if self := x.Cluster.Tables().Node(id); self.GetBehindNat() || !d.Source.IsValid() { // a TLS connection has no source
 		return state.Identity(self).String()
 	}
 	return d.Source.String()

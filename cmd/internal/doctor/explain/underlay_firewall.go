@@ -20,7 +20,7 @@ func (x *Explainer) underlayRule(host Host, peer netip.Addr, client bool) *overl
 	id, _ := x.Cluster.Self()
 	self, paths := x.Cluster.Tables().Node(id), host.Paths()
 	i := slices.IndexFunc(paths, func(p vtep.PathStatus) bool { return p.Peer == peer || p.Remote == peer && !p.Relay.IsValid() })
-	if i < 0 || !paths[i].Local.IsValid() || paths[i].Port != 0 { // through NAT, other ports and conntrack decide
+	if i < 0 || !paths[i].Local.IsValid() || paths[i].Port != 0 || paths[i].TLS { // then other ports and conntrack decide
 		return nil
 	}
 	path, port := paths[i], uint16(self.GetVxlanPort())

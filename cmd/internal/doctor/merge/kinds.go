@@ -22,6 +22,8 @@ const (
 	Control      = "control"
 	Gossip       = "gossip"
 	Other        = "other"
+	LocalTLS     = "local_tls" // a rule of the observer stops VXLAN, so a TLS connection carries it
+	TLS          = "tls"
 	Relayed      = "relayed"
 	Detour       = "detour"
 	LocalSize    = "local_size"
@@ -67,6 +69,8 @@ var kinds = []kind{
 	{name: Control, blame: ratherPeer, control: true},
 	{name: Gossip, blame: ratherPeer, control: true},
 	{name: Other, blame: observer},
+	{name: LocalTLS, blame: observer},
+	{name: TLS, blame: ratherPeer},
 	{name: Relayed, blame: ratherPeer},
 	{name: Detour, blame: ratherObserver},
 	{name: LocalSize, blame: observer, narrows: true},

@@ -44,17 +44,43 @@ func (l *link) reachBehindNAT(alive bool) {
 	}
 }
 
-// relayed reports a relay that hides a broken direct path. Between two nodes behind NAT, a relay is no fault.
+// relayed reports a relay that hides a broken direct path. Between two nodes behind NAT, a relay is no fault. If the way to the
+// relay is a TLS connection, that has a finding of its own.
 func (l *link) relayed() {
 	p := &l.path
 	directAnswers := slices.ContainsFunc(p.Candidates, func(c vtep.CandidateStatus) bool {
 		return !c.Relay.IsValid() && c.State == pathmtu.StateReachable.String()
 	})
 	bothBehindNAT := l.behindNAT() && p.Port != 0
-	if !p.Relay.IsValid() || !l.has(pathmtu.StateReachable) || directAnswers || bothBehindNAT {
+	if !p.Relay.IsValid() || p.TLS || !l.has(pathmtu.StateReachable) || directAnswers || bothBehindNAT {
 		return
 	}
 	l.add(merge.Relayed, cause.Relayed.With(args{"relay": label(l.daemon, p.Relay), "reason": p.Why, "port": l.daemon.Port}))
+}
+
+// overTLS reports that a TLS connection between a node and a hub hides a blocked UDP port.
+func (l *link) overTLS() {
+	p := &l.path
+	inUse := slices.ContainsFunc(p.Candidates, func(c vtep.CandidateStatus) bool {
+		return c.Chosen && c.Origin == pathmtu.OriginTLS.String() && c.State == pathmtu.StateReachable.String()
+	})
+	udpAnswers := slices.ContainsFunc(p.Candidates, func(c vtep.CandidateStatus) bool {
+		return isDirectUDP(c) && c.State == pathmtu.StateReachable.String()
+	})
+	if !inUse || udpAnswers {
+		return
+	}
+	vxlan := service{Protocol: "udp", Number: l.daemon.Port, Untracked: true}
+	const outgoing = 1
+	// Through NAT, replies pass a firewall that drops new packets.
+	if !l.behindNAT() && (!l.crossesNAT() || l.local.filter(l.ends(), vxlan)[outgoing].Dropped) {
+		l.add(merge.LocalTLS, l.local.closed(cause.UDPBlockedFirewall, l.ends(), vxlan))
+	}
+	l.add(merge.TLS, cause.UDPBlocked.With(args{"port": l.daemon.Port}))
+}
+
+func isDirectUDP(c vtep.CandidateStatus) bool {
+	return !c.Relay.IsValid() && c.Origin != pathmtu.OriginTLS.String()
 }
 
 // natRouter returns the source of a peer's probes if the peer does not advertise that address, and has never answered there. Behind

@@ -69,6 +69,29 @@ func TestRelayedPeer(t *testing.T) {
 	)
 }
 
+func TestPeerOverTLS(t *testing.T) {
+	overTLS := func(s snap, udp string, c vtep.CandidateStatus) {
+		d := withPeer(s).Daemon
+		d.Nodes[other] = facts.Node{Name: "h2", Alive: true}
+		p := &d.Paths[0]
+		p.Candidates[0].State, p.Candidates[0].Chosen = udp, false
+		c.Remote, c.Chosen = other, true
+		p.Candidates, p.TLS, p.Relay = append(p.Candidates, c), true, c.Relay
+	}
+	connection := vtep.CandidateStatus{Origin: "tls", State: "reachable"}
+	check(t,
+		row{"UDP has never passed", func(s snap) { overTLS(s, "unanswered", connection) }, "risk udp_blocked", "UDP port 4789"},
+		row{"UDP passes no more", func(s snap) { overTLS(s, "lost", connection) }, "risk udp_blocked", "a TLS connection carries"},
+		row{"UDP is about to be used", func(s snap) { overTLS(s, "reachable", connection) }, "", ""},
+		row{"the path to the relay has the finding", func(s snap) {
+			overTLS(s, "lost", vtep.CandidateStatus{Origin: "relay", Relay: ip("192.0.2.9"), State: "reachable"})
+		}, "", ""},
+		row{"the connection is lost too", func(s snap) {
+			overTLS(s, "unanswered", vtep.CandidateStatus{Origin: "tls", State: "lost"})
+		}, "loss vxlan_port", "4789 is closed"},
+	)
+}
+
 // A node behind NAT has addresses that never answer. They must not hide the loss of its path.
 func TestSilenceBehindNAT(t *testing.T) {
 	private := vtep.CandidateStatus{Port: 4789, State: "unanswered"}

@@ -19,6 +19,7 @@ func (l *link) quality() {
 	l.loss()
 	l.tests()
 	if l.path.Problem == "" {
+		l.overTLS()
 		l.relayed()
 		l.detour()
 		l.size()
@@ -68,7 +69,7 @@ func (l *link) sized() {
 // detour finds a peer on the same subnet that is reached through a router.
 func (l *link) detour() {
 	onLink, p := l.daemon.OnLink, &l.path
-	if p.Relay.IsValid() || l.behindNAT() {
+	if p.Relay.IsValid() || p.TLS || l.behindNAT() {
 		return
 	}
 	throughRouter := p.Remote.IsValid() && !onLink[p.Remote]

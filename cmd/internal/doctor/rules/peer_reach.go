@@ -21,17 +21,17 @@ func Silence(all []vtep.CandidateStatus) string {
 	return "it does not answer path probes any more: is the host up, and is the UDP port of VXLAN open in the firewalls?"
 }
 
-// lostLastResort reports whether c passes NAT or a relay, and is still in use although it is lost. No other candidate answers then, and
-// most of them never have.
+// lostLastResort reports whether c passes NAT, a relay or TLS, and is still in use although it is lost. No other candidate answers then,
+// and most of them never have.
 func lostLastResort(c vtep.CandidateStatus) bool {
-	indirect := c.Relay.IsValid() || c.Port != 0
+	indirect := !isDirectUDP(c) || c.Port != 0
 	return indirect && c.Chosen && c.State == pathmtu.StateLost.String()
 }
 
-// allAre reports whether all candidates are in a state. A relay counts only if it reaches the peer.
+// allAre reports whether all candidates are in a state. A relay or a TLS connection counts only if it reaches the peer.
 func allAre(all []vtep.CandidateStatus, state pathmtu.State) bool {
 	return len(all) > 0 && !slices.ContainsFunc(all, func(c vtep.CandidateStatus) bool {
-		counts := !c.Relay.IsValid() || c.State == pathmtu.StateReachable.String()
+		counts := isDirectUDP(c) || c.State == pathmtu.StateReachable.String()
 		return counts && c.State != state.String()
 	})
 }

@@ -1805,8 +1805,9 @@ type Peer struct {
 	Path           string                 `protobuf:"bytes,16,opt,name=path,proto3" json:"path,omitempty"`                                             // "direct" or "relayed"; empty if there is none
 	Relay          string                 `protobuf:"bytes,17,opt,name=relay,proto3" json:"relay,omitempty"`                                           // name of the node that relays, which is at remote_address
 	RemotePort     uint32                 `protobuf:"varint,18,opt,name=remote_port,json=remotePort,proto3" json:"remote_port,omitempty"`              // destination port, if either node is behind NAT
-	PathReason     string                 `protobuf:"bytes,19,opt,name=path_reason,json=pathReason,proto3" json:"path_reason,omitempty"`               // why the path is relayed, or how it passes NAT
+	PathReason     string                 `protobuf:"bytes,19,opt,name=path_reason,json=pathReason,proto3" json:"path_reason,omitempty"`               // why the path is relayed or takes TLS, or how it passes NAT
 	Node           string                 `protobuf:"bytes,20,opt,name=node,proto3" json:"node,omitempty"`                                             // its name, if it is a node of the cluster
+	Tls            *bool                  `protobuf:"varint,21,opt,name=tls,proto3,oneof" json:"tls,omitempty"`                                        // set if UDP does not pass, so the TLS connection to the relay, or else to the peer, carries the traffic
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1981,6 +1982,13 @@ func (x *Peer) GetNode() string {
 	return ""
 }
 
+func (x *Peer) GetTls() bool {
+	if x != nil && x.Tls != nil {
+		return *x.Tls
+	}
+	return false
+}
+
 // PathLoss is the last measurement of a path.
 type PathLoss struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -2055,7 +2063,7 @@ type Candidate struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
 	Local         string                 `protobuf:"bytes,2,opt,name=local,proto3" json:"local,omitempty"`                     // source address for datagrams to it
-	Origin        string                 `protobuf:"bytes,3,opt,name=origin,proto3" json:"origin,omitempty"`                   // "stated" if configured, "observed" if the peer's probes came from this address, or "relay"
+	Origin        string                 `protobuf:"bytes,3,opt,name=origin,proto3" json:"origin,omitempty"`                   // "stated" if configured, "observed" if the peer's probes came from this address, "relay" or "tls"
 	State         string                 `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`                     // "reachable", "unanswered", "lost", "no route", or "not probed"
 	Rtt           *durationpb.Duration   `protobuf:"bytes,5,opt,name=rtt,proto3" json:"rtt,omitempty"`                         // absent if unknown
 	PathMtu       uint32                 `protobuf:"varint,6,opt,name=path_mtu,json=pathMtu,proto3" json:"path_mtu,omitempty"` // bytes of the largest outer IP packet that reaches it, as far as is known
@@ -2311,6 +2319,7 @@ type Path struct {
 	ChosenTime    *timestamppb.Timestamp `protobuf:"bytes,19,opt,name=chosen_time,json=chosenTime,proto3" json:"chosen_time,omitempty"` // when remote was chosen; absent if unknown
 	Relay         string                 `protobuf:"bytes,20,opt,name=relay,proto3" json:"relay,omitempty"`                             // name of the node that relays; path_mtu leaves out its header
 	Splits        bool                   `protobuf:"varint,21,opt,name=splits,proto3" json:"splits,omitempty"`                          // overlay_mtu is above path_mtu minus overhead, because larger datagrams are split
+	Tls           *bool                  `protobuf:"varint,22,opt,name=tls,proto3,oneof" json:"tls,omitempty"`                          // as in Peer; the sizes are those of the UDP path that the connection stands in for
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2488,6 +2497,13 @@ func (x *Path) GetRelay() string {
 func (x *Path) GetSplits() bool {
 	if x != nil {
 		return x.Splits
+	}
+	return false
+}
+
+func (x *Path) GetTls() bool {
+	if x != nil && x.Tls != nil {
+		return *x.Tls
 	}
 	return false
 }
@@ -3326,7 +3342,7 @@ const file_overlayd_v1_node_proto_rawDesc = "" +
 	"\x03ips\x18\x05 \x03(\tR\x03ips\"\x12\n" +
 	"\x10ListPeersRequest\"<\n" +
 	"\x11ListPeersResponse\x12'\n" +
-	"\x05peers\x18\x01 \x03(\v2\x11.overlayd.v1.PeerR\x05peers\"\xd3\x05\n" +
+	"\x05peers\x18\x01 \x03(\v2\x11.overlayd.v1.PeerR\x05peers\"\xf2\x05\n" +
 	"\x04Peer\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12#\n" +
 	"\rlocal_address\x18\x02 \x01(\tR\flocalAddress\x12\x16\n" +
@@ -3354,7 +3370,9 @@ const file_overlayd_v1_node_proto_rawDesc = "" +
 	"remotePort\x12\x1f\n" +
 	"\vpath_reason\x18\x13 \x01(\tR\n" +
 	"pathReason\x12\x12\n" +
-	"\x04node\x18\x14 \x01(\tR\x04node\"\x85\x01\n" +
+	"\x04node\x18\x14 \x01(\tR\x04node\x12\x15\n" +
+	"\x03tls\x18\x15 \x01(\bH\x00R\x03tls\x88\x01\x01B\x06\n" +
+	"\x04_tls\"\x85\x01\n" +
 	"\bPathLoss\x12\x14\n" +
 	"\x05ratio\x18\x01 \x01(\x01R\x05ratio\x12\x14\n" +
 	"\x05lossy\x18\x02 \x01(\bR\x05lossy\x12!\n" +
@@ -3379,7 +3397,7 @@ const file_overlayd_v1_node_proto_rawDesc = "" +
 	"\bnetworks\x18\x01 \x03(\v2\x14.overlayd.v1.NetworkR\bnetworks\x12'\n" +
 	"\x05paths\x18\x02 \x03(\v2\x11.overlayd.v1.PathR\x05paths\x12+\n" +
 	"\x06probes\x18\x03 \x01(\v2\x13.overlayd.v1.ProbesR\x06probes\x12-\n" +
-	"\abridges\x18\x04 \x03(\v2\x13.overlayd.v1.BridgeR\abridges\"\xaf\x05\n" +
+	"\abridges\x18\x04 \x03(\v2\x13.overlayd.v1.BridgeR\abridges\"\xce\x05\n" +
 	"\x04Path\x12\x12\n" +
 	"\x04peer\x18\x01 \x01(\tR\x04peer\x12\x16\n" +
 	"\x06remote\x18\x02 \x01(\tR\x06remote\x12\x14\n" +
@@ -3407,7 +3425,9 @@ const file_overlayd_v1_node_proto_rawDesc = "" +
 	"\vchosen_time\x18\x13 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"chosenTime\x12\x14\n" +
 	"\x05relay\x18\x14 \x01(\tR\x05relay\x12\x16\n" +
-	"\x06splits\x18\x15 \x01(\bR\x06splits\"8\n" +
+	"\x06splits\x18\x15 \x01(\bR\x06splits\x12\x15\n" +
+	"\x03tls\x18\x16 \x01(\bH\x00R\x03tls\x88\x01\x01B\x06\n" +
+	"\x04_tls\"8\n" +
 	"\fOverheadTerm\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\rR\x05bytes\"\xc7\x05\n" +
@@ -3630,6 +3650,8 @@ func file_overlayd_v1_node_proto_init() {
 		return
 	}
 	file_overlayd_v1_events_proto_init()
+	file_overlayd_v1_node_proto_msgTypes[24].OneofWrappers = []any{}
+	file_overlayd_v1_node_proto_msgTypes[29].OneofWrappers = []any{}
 	file_overlayd_v1_node_proto_msgTypes[35].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
