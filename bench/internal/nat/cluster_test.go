@@ -31,7 +31,7 @@ var networks = []string{plain, encrypted}
 // cluster is a lab whose first host is the only manager, at 192.0.2.1.
 type cluster struct {
 	*testbed.Lab
-	t     *testing.T
+	t     testing.TB
 	nodes []*node
 }
 
@@ -42,7 +42,7 @@ type node struct {
 }
 
 // newCluster brings up the hosts and sites of a scenario. The cluster has no networks yet.
-func newCluster(t *testing.T, scenario string) *cluster {
+func newCluster(t testing.TB, scenario string) *cluster {
 	linktest.Root(t)
 	linktest.Need(t, "ip", "nft", "conntrack")
 	sc, err := testbed.Parse([]byte("name: nat" + scenario))
@@ -80,7 +80,7 @@ func (c *cluster) node(name string) *node {
 
 // step runs a part of a test. After a failure it shows the daemons' logs, and the test goes on.
 func (c *cluster) step(name string, f func(*testing.T)) (passed bool) {
-	if c.t.Run(name, f) {
+	if c.t.(*testing.T).Run(name, f) {
 		return true
 	}
 	for _, n := range c.nodes {
@@ -102,12 +102,12 @@ func (c *cluster) attach(t *testing.T) {
 	attachContainers(t, c.nodes...)
 }
 
-func (c *cluster) createNetworks(t *testing.T) {
+func (c *cluster) createNetworks(t testing.TB) {
 	c.nodes[0].ctl(t, "network create %s --subnet 10.42.0.0/24 --subnet fd00:42::/64", plain)
 	c.nodes[0].ctl(t, "network create %s --subnet 10.43.0.0/24 --subnet fd00:43::/64 --encrypted", encrypted)
 }
 
-func attachContainers(t *testing.T, nodes ...*node) {
+func attachContainers(t testing.TB, nodes ...*node) {
 	var group errgroup.Group
 	for _, n := range nodes {
 		await(t, n.Name()+" to know the networks", func(ctx context.Context) error {
@@ -135,7 +135,7 @@ func (c *cluster) pairs(f func(from, to *node)) {
 }
 
 // rejoin makes a node without endpoints leave, calls meanwhile, and joins again at the manager's address or name.
-func (c *cluster) rejoin(t *testing.T, n *node, manager string, meanwhile func()) {
+func (c *cluster) rejoin(t testing.TB, n *node, manager string, meanwhile func()) {
 	n.ctl(t, "leave")
 	meanwhile()
 	n.ctl(t, "join --token %s %s:7789", c.nodes[0].ctl(t, "token show worker --quiet"), manager)
@@ -161,7 +161,7 @@ func (n *node) outside() netip.Addr {
 	return address
 }
 
-func (n *node) ctl(t *testing.T, format string, args ...any) string {
+func (n *node) ctl(t testing.TB, format string, args ...any) string {
 	t.Helper()
 	out, err := n.Overlayctl(t.Context(), strings.Fields(fmt.Sprintf(format, args...))...)
 	linktest.Must(t, err)
@@ -169,7 +169,7 @@ func (n *node) ctl(t *testing.T, format string, args ...any) string {
 }
 
 // sh runs a script in a namespace.
-func sh(t *testing.T, at *testbed.Namespace, format string, args ...any) string {
+func sh(t testing.TB, at *testbed.Namespace, format string, args ...any) string {
 	t.Helper()
 	script := fmt.Sprintf(format, args...)
 	var out []byte
@@ -180,7 +180,7 @@ func sh(t *testing.T, at *testbed.Namespace, format string, args ...any) string 
 }
 
 // cut makes the lab's router drop UDP between two nodes, until the result is called or the test ends.
-func (c *cluster) cut(t *testing.T, a, b *node) (restore func()) {
+func (c *cluster) cut(t testing.TB, a, b *node) (restore func()) {
 	sh(t, c.Router(), `nft 'table ip cut { chain forward { type filter hook forward priority filter
 		meta l4proto udp ip saddr . ip daddr { %[1]v . %[2]v, %[2]v . %[1]v } drop; }; }'`, a.outside(), b.outside())
 	restore = func() { sh(t, c.Router(), "nft 'add table ip cut; delete table ip cut'") }
@@ -189,7 +189,7 @@ func (c *cluster) cut(t *testing.T, a, b *node) (restore func()) {
 }
 
 // await repeats a check until it passes, and returns how long that took.
-func await(t *testing.T, what string, check func(context.Context) error) time.Duration {
+func await(t testing.TB, what string, check func(context.Context) error) time.Duration {
 	t.Helper()
 	took, err := repeat(t.Context(), what, check)
 	linktest.Must(t, err)

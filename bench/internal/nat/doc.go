@@ -4,6 +4,7 @@
 //	kinds_test.go   all pairs of kinds of NAT, and the control plane
 //	faults_test.go  open connections while addresses, mappings, relays and daemons go away
 //	relay_test.go   what a relay sees, and for whom it forwards
+//	tls_test.go     blocked UDP, and BenchmarkTLS
 //	narrow_test.go  a cluster without NAT: a link of 1280 bytes, and a broken direct path
 //	many_test.go    37 nodes, in make soak
 //	stock_test.go   a small cluster on a distribution's kernel, in make stock
