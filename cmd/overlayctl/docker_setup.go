@@ -34,6 +34,7 @@ type dockerSetup struct {
 	token, file string
 	remotes     []string
 	encrypt     bool
+	warned      []string // by the join
 
 	api    *api.Client
 	docker dockerapi.Client
@@ -133,7 +134,7 @@ func (s *dockerSetup) secure(ctx context.Context) error {
 	if res.GetSettings().GetEncryptNetworks() {
 		s.say("New networks are %s.", newNetworksText(true))
 	}
-	return s.warn(res.Warnings)
+	return s.warn(slices.DeleteFunc(res.Warnings, func(w string) bool { return slices.Contains(s.warned, w) }))
 }
 
 func (s *dockerSetup) installPlugins(ctx context.Context, relay []byte) error {
@@ -220,10 +221,13 @@ func (s *dockerSetup) enterCluster(ctx context.Context, status *overlaydv1.Clust
 			Underlay:  s.place.underlay,
 			Name:      s.place.name,
 		})
-		if err == nil {
-			s.say("%s has joined the cluster %s as a %s.", res.Node.GetName(), res.ClusterId, res.Node.GetRole())
+		if err != nil {
+			return nil, err
 		}
-		return res.GetNode(), err
+		s.say("%s has joined the cluster %s as a %s.%s", res.Node.GetName(), res.ClusterId, res.Node.GetRole(),
+			natNote(res.Node)+warning(res.Node))
+		s.warned = res.Warnings
+		return res.Node, s.warn(res.Warnings)
 	case s.swarm.Member() && !s.swarm.ControlAvailable:
 		return nil, errors.New("this host is a worker of its Swarm: " +
 			"run `overlayctl docker setup` on a manager, and then the command that it prints here")

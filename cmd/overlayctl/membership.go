@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -159,13 +161,19 @@ func (a *app) joinCommand() *cobra.Command {
 	var (
 		p           place
 		token, file string
+		wait        waiting
 	)
 	cmd := &cobra.Command{
 		Use:   "join (--token TOKEN | --token-file FILE) HOST:PORT...",
 		Short: "Join a cluster",
 		Long: `join adds this node to the cluster that issued the token. The token determines
 the node's role. HOST:PORT is the address of a manager. List several if some may
-be down; only one has to respond. A worker may be behind NAT: join detects that.
+be down; only one has to respond.
+
+join tests whether the manager can connect to this host. If not, it marks a
+worker as behind NAT, which then needs only outgoing connections. join also
+probes the data path, and warns if no node answers. With --wait it fails
+instead. A join that fails leaves no member behind.
 
 A token on the command line is visible to all users of this host while the
 command runs, and stays in the shell history. To avoid that, use --token-file
@@ -189,7 +197,16 @@ with a file, or with - for standard input.`,
 				return err
 			}
 			req := &overlaydv1.JoinRequest{Token: token, Remotes: args, Advertise: p.advertise, Underlay: p.underlay, Name: p.name}
-			return request(cmd, a, changeTimeout, p.join, req, func(res *overlaydv1.JoinResponse) error {
+			timeout := changeTimeout
+			if wait.on {
+				req.WaitMs = uint32(min(max(wait.limit.Milliseconds(), 1), math.MaxUint32))
+				timeout += time.Duration(req.WaitMs) * time.Millisecond
+			}
+			return request(cmd, a, timeout, p.join, req, func(res *overlaydv1.JoinResponse) error {
+				if wait.on && !res.GetPathConfirmed() {
+					return errors.New("the daemon runs an older release that ignores --wait, and has joined without a probe: " +
+						"check the paths with `overlayctl doctor`, or run `overlayctl leave`")
+				}
 				if err := a.warn(res.GetWarnings()); err != nil {
 					return err
 				}
@@ -199,6 +216,8 @@ with a file, or with - for standard input.`,
 		},
 	}
 	tokenFlags(cmd, &token, &file)
+	wait.addFlags(cmd)
+	cmd.Flags().Lookup("wait").Usage = "wait until a node answers a path probe; otherwise leave again, and exit with 1"
 	p.flags(cmd)
 	a.addOutput(cmd)
 	return cmd

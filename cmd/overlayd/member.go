@@ -18,6 +18,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/agent/endpoint"
 	"github.com/overlayd/overlayd/cmd/internal/agent/hostaddr"
 	"github.com/overlayd/overlayd/cmd/internal/agent/protection"
+	"github.com/overlayd/overlayd/cmd/internal/agent/reach"
 	"github.com/overlayd/overlayd/cmd/internal/agent/uplink"
 	"github.com/overlayd/overlayd/cmd/internal/apiserver/confirm"
 	"github.com/overlayd/overlayd/cmd/internal/apiserver/policies"
@@ -47,6 +48,7 @@ type member struct {
 	agent    *agent.Agent
 	serves   *service.Service
 	at       *advertise.Addresses
+	reach    *reach.Follower
 	underlay advertise.Host // it hides the addresses outside the allowed underlay
 	docker   *dockerEngine
 	swarm    *swarm.Follower    // nil without a Docker engine
@@ -108,12 +110,13 @@ func newMember(cfg *config.Config, tun *late, log *slog.Logger) (*member, error)
 	if cfg.NodeStated() {
 		name = cfg.Node
 	}
-	here := clusterHost{tun: tun, log: log}
+	here := clusterHost{tun: tun, reach: newReach(cfg, cp, tun, log), log: log}
 	confined := newUplinks(cfg, cp, a, tun, log).Confine(here)
 	m := &member{
 		cp:       cp,
 		agent:    a,
 		underlay: confined,
+		reach:    here.reach,
 		serves:   service.New(cp, a, here, name, log),
 		at:       advertise.New(cp, a, a.SelfChanged, confined, log),
 	}
@@ -195,6 +198,7 @@ func (m *member) Run(ctx context.Context, dog *watchdog.Watchdog, ready func()) 
 	group.Go(func() error { return m.agent.Run(ctx) })
 	group.Go(func() error { dog.Watch(ctx, "node agent", watchdog.Lock, m.agent.Ping); return nil })
 	group.Go(func() error { return m.at.Run(ctx) })
+	group.Go(func() error { m.reach.Run(ctx); return nil })
 	if m.routes != nil {
 		group.Go(func() error { return m.routes.Run(ctx) })
 	}
@@ -210,8 +214,9 @@ func (m *member) Run(ctx context.Context, dog *watchdog.Watchdog, ready func()) 
 // clusterHost provides service.Service with information about this host.
 type clusterHost struct {
 	hostaddr.Local
-	tun *late
-	log *slog.Logger
+	tun   *late
+	reach *reach.Follower
+	log   *slog.Logger
 }
 
 var (

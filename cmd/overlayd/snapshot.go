@@ -149,7 +149,7 @@ func (n *node) daemonFacts(ctx context.Context, e examination) *facts.Daemon {
 		d.InCluster = id != ""
 	}
 	if test && others.oneWay(d.Paths) {
-		d.NAT = n.member.serves.BehindNAT(ctx)
+		n.member.addReach(ctx, d)
 	}
 	d.Nodes, d.Peers, d.Problems = others.nodes(), n.tun.Peers(), append(d.Problems, containers...)
 	d.SetVTEP(n.tun.Status(), n.tun.Networks(), n.tun.Drops(), n.tun.Samples(0))
@@ -172,7 +172,7 @@ func (n *node) daemonFacts(ctx context.Context, e examination) *facts.Daemon {
 
 // addClusterFacts replaces d.Problems with the findings of the cluster's components, and adds the state of network policy.
 func (m *member) addClusterFacts(ctx context.Context, d *facts.Daemon, test bool) {
-	d.Problems = slices.Concat(m.serves.Findings(ctx), m.routes.findings(), m.pods.Findings(ctx), m.swarm.Findings())
+	d.Problems = slices.Concat(m.serves.Findings(ctx), m.routes.findings(), m.pods.Findings(ctx), m.swarm.Findings(), m.reach.Findings())
 	policies := m.policies.Coverage(ctx, test)
 	d.Problems = append(d.Problems, policies.Findings()...)
 	d.Policed = policies.Protected

@@ -119,3 +119,9 @@
   meaning: The first container of a network in bridge mode has stopped waiting for the other engines. Run `overlayctl doctor` on the named host before you start the project there.
 - message: cannot resolve a name that this host advertises
   meaning: The lookup of a name from `--advertise` failed, or gave no usable address. The node keeps its addresses, and tries again every 15 s.
+- message: the managers can no longer connect to this node, so it has marked itself as behind NAT
+  meaning: The host has moved behind NAT or a filter, and now uses the [hubs](cluster.md#nodes-behind-nat). If a firewall was closed by mistake, open it, and run `overlayctl node update --behind-nat=false`.
+- message: cannot change whether this node is marked as behind NAT
+  meaning: The managers have refused the change, or have no leader. The node tries again.
+- message: cannot keep the reason why this node is marked as behind NAT
+  meaning: "`reach.json` in the data directory cannot be read or written. The mark stays, but after a restart the node neither clears nor reports it."

@@ -9,7 +9,9 @@
 //	used_build_test.go    how a host gets that
 //	used_guides_test.go   the steps of each guide
 //	used_traffic_test.go  the lookups and connections that must pass in the end
-//	used_verdict_test.go  the oracle, and the faults that are known
+//	used_verdict_test.go  the oracle
+//
+// TestReachability checks how filters between the hosts change the class of a node.
 //
 // The package also holds docs/architecture.md against the tree. It has only tests. Those that run commands need root.
 package manual

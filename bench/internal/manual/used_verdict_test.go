@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 )
@@ -45,27 +44,12 @@ var obstacles = []struct {
 	{"closed ports", func(h traits) bool { return h.PortsClosed }, `(firewall|open).*(4789|7789|7790)|(4789|7789|7790).*(firewall|open)`},
 	{"a route to the guide's subnet", routesPrivateRange,
 		`10\.\S+ overlaps with (the route|a route of this host,) 10\.|no subnet in 10\.0\.0\.0/8 is free|Pool overlaps with other one`},
+	{"a VPN that drops the advertised address", func(h traits) bool { return h.VPN == fullTunnel }, `a VPN drops .* advertise 100\.64\.`},
 	{"a port in use", func(h traits) bool { return h.TakesPort }, `8080.* (is taken|in use)`},
 }
 
 func routesPrivateRange(h traits) bool {
 	return strings.HasPrefix(h.VPN, "10.") || strings.HasPrefix(h.ProjectSubnet, "10.")
-}
-
-// knownFaults are the cases in which overlayd does not meet the oracle. docs/reference/nat.md describes them.
-var knownFaults = []struct {
-	name    string
-	applies func(trial, outcome) bool
-}{
-	{"a home that filters IPv6 joins by an AAAA record, and is not taken for a host behind NAT", func(tr trial, _ outcome) bool {
-		return tr.guide == "nat" && tr.hosts[0].IPv6 && tr.any(func(h traits) bool { return h.IPv6 && h.NAT != "" })
-	}},
-	{"a join does not test whether the manager reaches the ports of the worker", func(tr trial, _ outcome) bool {
-		return slices.ContainsFunc(tr.hosts[1:], func(h traits) bool { return h.PortsClosed && h.NAT == "" })
-	}},
-	{"a join does not probe the data path, which a VPN cuts for the advertised address of the LAN", func(tr trial, _ outcome) bool {
-		return tr.guide == "tutorial" && tr.hosts[1].NAT != "" && tr.hosts[1].VPN == fullTunnel
-	}},
 }
 
 const talking = "the containers talk"
@@ -78,11 +62,6 @@ func judge(tr trial, o outcome) (verdict string, ok bool) {
 	for _, obstacle := range obstacles {
 		if tr.any(obstacle.present) && regexp.MustCompile(obstacle.words).MatchString(o.complaints) {
 			return "a command has named the cause: " + obstacle.name, true
-		}
-	}
-	for _, fault := range knownFaults {
-		if fault.applies(tr, o) {
-			return "known fault: " + fault.name, true
 		}
 	}
 	return "no command has named the cause", false

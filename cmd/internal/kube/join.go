@@ -213,7 +213,7 @@ func (j *joiner) follow(ctx context.Context, self *corev1.Node, r *record) error
 	if err := j.leave(ctx); err != nil {
 		return err
 	}
-	_, err = j.daemon.Join(ctx, &overlaydv1.JoinRequest{
+	res, err := j.daemon.Join(ctx, &overlaydv1.JoinRequest{
 		Token:     r.Token,
 		Remotes:   r.Remotes,
 		Name:      memberName(self.Name),
@@ -224,6 +224,11 @@ func (j *joiner) follow(ctx context.Context, self *corev1.Node, r *record) error
 		return cmp.Or(sharedAddress(self, j.kube.cachedNodes()), daemonProblem("join the cluster", err))
 	}
 	j.log.Info("joined the cluster", "cluster", r.Cluster)
+	for _, problem := range append(res.GetWarnings(), res.GetNode().GetProblem()) {
+		if problem != "" {
+			j.log.Warn("the join has found a problem", "problem", problem)
+		}
+	}
 	return j.identify(ctx, self)
 }
 

@@ -2,10 +2,10 @@ package service
 
 import (
 	"context"
-	"fmt"
 	"net/netip"
 	"slices"
 
+	"github.com/overlayd/overlayd/cmd/internal/agent/reach"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
@@ -13,30 +13,19 @@ import (
 
 // BehindNAT returns the address of a NAT router through which the managers cannot reach this host, or the zero Addr. That is also
 // the result for a node that is marked as behind NAT, which needs no incoming connections.
-func (s *Service) BehindNAT(ctx context.Context) netip.Addr {
-	return s.cp.BehindNAT(ctx, func(a netip.Addr) bool {
-		_, has := s.host.HasAddress(a)
-		return has
-	})
+func (s *Service) BehindNAT(ctx context.Context) netip.Addr { return s.cp.BehindNAT(ctx, s.hasAddress) }
+
+// ReachHost is a host that follows whether its node is reachable.
+type ReachHost interface {
+	Reach() *reach.Follower
 }
 
-// natProblem returns the warning for a new node that is behind NAT but has joined as an ordinary one, or "".
-func (s *Service) natProblem(ctx context.Context) string {
-	router := s.BehindNAT(ctx)
-	if !router.IsValid() {
-		return ""
+// reach returns nil if the host is no ReachHost.
+func (s *Service) reach() *reach.Follower {
+	if host, able := s.host.(ReachHost); able {
+		return host.Reach()
 	}
-	self, _ := s.cp.Self()
-	n := s.cp.Tables().Node(self)
-	other := "upgrade overlayd to 0.6.0 or later on all nodes, and run `overlayctl node update --behind-nat` here while all are up"
-	if n.GetRole() == statev1.Role_ROLE_MANAGER {
-		other = "leave, and join as a worker, which needs only outgoing connections"
-	}
-	return fmt.Sprintf("this host is behind NAT: a manager sees it as %v and cannot connect to it, "+
-		"so its containers may reach no other host: "+
-		"forward UDP port %d, TCP port %d, and port %d for both from that address to this host, "+
-		"and run `overlayctl node update --advertise %[1]v`; or %[5]s",
-		router, n.GetVxlanPort(), n.GetControlPort(), n.GetGossipPort(), other)
+	return nil
 }
 
 // relayWords has the values of Node.relay in the API.
@@ -67,6 +56,9 @@ func (s *Service) setReach(ctx context.Context, u *statev1.UpdateNode, n *statev
 	if req.BehindNat != nil {
 		if *req.BehindNat != n.BehindNat {
 			u.BehindNat = req.BehindNat
+		}
+		if self, _ := s.cp.Self(); *req.BehindNat && n.Id == self && s.reach() != nil {
+			s.reach().Confirm()
 		}
 		return
 	}

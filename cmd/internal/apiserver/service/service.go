@@ -3,11 +3,9 @@ package service
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
-	"time"
 
 	"github.com/overlayd/overlayd/cmd/internal/agent"
 	"github.com/overlayd/overlayd/cmd/internal/agent/advertise"
@@ -19,7 +17,6 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
-	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // Service implements the cluster API.
@@ -64,65 +61,6 @@ func (s *Service) Init(ctx context.Context, req *overlaydv1.InitRequest) (*overl
 		return nil, err
 	}
 	return &overlaydv1.InitResponse{ClusterId: id, Node: self, Tokens: s.tokens(tokens, "")}, nil
-}
-
-// Join joins a cluster.
-func (s *Service) Join(ctx context.Context, req *overlaydv1.JoinRequest) (*overlaydv1.JoinResponse, error) {
-	where := uplink.Request{Advertise: req.Advertise, Remotes: s.resolved(ctx, req.Remotes), Underlay: req.Underlay}
-	before := s.candidates(where)
-	res, err := s.join(ctx, req, where)
-	if self, _ := s.cp.Self(); err != nil && self == "" && ctx.Err() == nil && !slices.Equal(before, s.candidates(where)) {
-		res, err = s.join(ctx, req, where) // a VPN has come up meanwhile
-	}
-	if err != nil {
-		return nil, err
-	}
-	problem := s.unreached(ctx)
-	if problem == "" {
-		problem = s.natProblem(ctx)
-	}
-	if problem == "" && res.Node.Role == api.RoleManager {
-		problem = s.awaitVote(ctx, res.Node.Id)
-	}
-	res.Node.Problem = cmp.Or(problem, res.Node.Problem)
-	res.Warnings = append(s.publishName(ctx), s.clearTextWarnings(s.cp.Tables().Networks()...)...)
-	return res, nil
-}
-
-// awaitVote waits until a new manager votes, because the operator counts on it once join returns. It returns a problem if that takes
-// too long.
-func (s *Service) awaitVote(ctx context.Context, id string) (problem string) {
-	const voteTime, pollEvery = 10 * time.Second, 100 * time.Millisecond
-	ctx, cancel := context.WithTimeout(ctx, voteTime)
-	defer cancel()
-	votes := func() bool {
-		return slices.ContainsFunc(s.raft(ctx, raftTime).Servers, func(x controlplane.RaftServer) bool { return x.ID == id && x.Voter })
-	}
-	if loop.Until(ctx, pollEvery, votes) {
-		return ""
-	}
-	return "this manager does not vote yet: see `overlayctl cluster status`"
-}
-
-// join makes one attempt, with the addresses that the host has now.
-func (s *Service) join(ctx context.Context, req *overlaydv1.JoinRequest, where uplink.Request) (*overlaydv1.JoinResponse, error) {
-	o, end, err := s.options(ctx, req.Name, where)
-	if err != nil {
-		return nil, err
-	}
-	defer end()
-	_, err = s.cp.Join(ctx, req.Token, req.Remotes, o)
-	if errors.Is(err, controlplane.ErrMember) {
-		return nil, api.Errorf(api.Refused, "", "%w, or `overlayctl cluster locate ADDRESS` if its managers have new addresses", err)
-	}
-	if err != nil {
-		return nil, convert.APIError(err)
-	}
-	id, self, err := s.joined(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return &overlaydv1.JoinResponse{ClusterId: id, Node: self}, nil
 }
 
 // joined waits until the VTEP follows the cluster that this node has just entered. It returns the cluster's ID and this node.

@@ -34,6 +34,8 @@ type Daemon struct {
 	Outside map[netip.Addr]Cause `json:",omitempty"`
 	// NAT is the address of a NAT router through which a manager cannot reach this host.
 	NAT netip.Addr `json:",omitzero"`
+	// Filtered is an address of this host from which it calls a manager, and to which that manager cannot connect.
+	Filtered netip.Addr `json:",omitzero"`
 	// Policed has the inodes of the network namespaces for which a network policy is declared.
 	Policed []uint64 `json:",omitempty"`
 	// PolicySubnets has the subnets of the networks in which a policy may deny a connection.

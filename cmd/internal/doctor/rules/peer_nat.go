@@ -12,11 +12,15 @@ import (
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
 
-// nat reports whether NAT, in front of this host or of the peer, is why path probes get no answer.
+// nat reports whether NAT in front of this host or of the peer, or a filter in front of this host, is why path probes get no answer.
 func (l *link) nat() bool {
 	n := l.node
 	if own := l.daemon.NAT; own.IsValid() && n.Contact == facts.Answers {
 		l.add(merge.Local, cause.NAT.With(l.ports()).With(args{"router": own}))
+		return true
+	}
+	if own := l.daemon.Filtered; own.IsValid() && n.Contact == facts.Answers {
+		l.add(merge.Local, cause.NATFilter.With(l.ports()).With(args{"source": own}))
 		return true
 	}
 	router := natRouter(l.path)

@@ -32,6 +32,11 @@ func TestPeerBehindNAT(t *testing.T) {
 			d.Paths[0].Candidates[0].State = "unanswered"
 			d.Nodes[other], d.NAT = facts.Node{Name: "h2", Contact: facts.Answers}, router
 		}, "loss nat", "sees it as 203.0.113.9"},
+		row{"this host, behind a filter", func(s snap) {
+			d := withPeer(s).Daemon
+			d.Paths[0].Candidates[0].State = "unanswered"
+			d.Nodes[other], d.Filtered = facts.Node{Name: "h2", Contact: facts.Answers}, ip("2001:db8:12::10")
+		}, "loss nat", "admits only replies"},
 		row{"a host behind 1:1 NAT has failed", func(s snap) { observed(s, "lost", facts.Silent) }, "loss node_down", "down or disconnected"},
 		row{"1:1 NAT with a closed port", func(s snap) { observed(s, "unanswered", facts.Answers) }, "loss vxlan_port", "4789 is closed"},
 	)
