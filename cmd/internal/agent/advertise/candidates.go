@@ -53,7 +53,7 @@ var (
 
 // Candidates returns the addresses to advertise, in order of preference. Local addresses come first, because they are
 // reached directly. Addresses that cannot be bound here, such as floating IPs, follow. If none of the given addresses
-// is local, Candidates adds the source address of the route to the first IP address in remotes, or of the default
+// of a family is local, Candidates adds the source address of the route to the first IP address in remotes, or of the default
 // route.
 func Candidates(host Host, advertise, remotes []string) ([]netip.Addr, controlplane.Choice, error) {
 	choice := controlplane.Choice{Toward: firstAddress(remotes)}
@@ -70,13 +70,13 @@ func Candidates(host Host, advertise, remotes []string) ([]netip.Addr, controlpl
 			elsewhere = append(elsewhere, a)
 		}
 	}
-	if len(local) == 0 {
+	if needsOwnAddress(host, choice.Stated) {
 		choice.Derived = true
-		var err error
-		local, err = sources(host, choice.Toward)
+		own, err := sources(host, choice.Toward)
 		if err != nil {
-			local = onUplink(host)
+			own = onUplink(host)
 		}
+		local = append(own, slices.DeleteFunc(local, func(a netip.Addr) bool { return slices.Contains(own, a) })...)
 		if len(local) == 0 {
 			if len(advertise) > 0 {
 				return nil, choice, api.Errorf(api.Invalid, "advertise",
@@ -88,6 +88,22 @@ func Candidates(host Host, advertise, remotes []string) ([]netip.Addr, controlpl
 		}
 	}
 	return append(local, elsewhere...), choice, nil
+}
+
+// needsOwnAddress reports whether the stated addresses leave the VTEP nothing to bind, at all or in one of their families. A home with
+// forwarded ports has its IPv6 address on the host, and its IPv4 address on the router.
+func needsOwnAddress(host Host, stated []netip.Addr) bool {
+	hasLocal := map[int]bool{} // by the length of a family's addresses
+	for _, a := range stated {
+		_, has := host.HasAddress(a)
+		hasLocal[a.BitLen()] = hasLocal[a.BitLen()] || has
+	}
+	for _, has := range hasLocal {
+		if !has {
+			return true
+		}
+	}
+	return len(stated) == 0
 }
 
 // renewed recomputes a node's derived addresses. Addresses that the host still has stay in front, because the first one

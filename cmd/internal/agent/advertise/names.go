@@ -111,10 +111,7 @@ func withResolved(host Host, c controlplane.Choice, found []netip.Addr) (_ contr
 		return c, false
 	}
 	c.Stated, c.Resolved = stated, resolved
-	c.Derived = !slices.ContainsFunc(stated, func(a netip.Addr) bool { // as in Candidates
-		_, has := host.HasAddress(a)
-		return has
-	})
+	c.Derived = needsOwnAddress(host, stated)
 	return c, true
 }
 
