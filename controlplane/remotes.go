@@ -6,9 +6,10 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
-	"github.com/overlayd/overlayd/controlplane/internal/peer"
+	"github.com/overlayd/overlayd/controlplane/wire"
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
@@ -21,6 +22,8 @@ const (
 	maxRemotes = maxLocated
 	// The pause between two searches grows from firstSearch to slowestSearch. The latter bounds the time from a change in DNS to the call.
 	firstSearch, slowestSearch = 2 * time.Second, 15 * time.Second
+	// searchAllowance extends a call of the search. It takes four round trips with the lookup, and no connection is left to measure them.
+	searchAllowance = 25 * time.Second
 )
 
 // keepRemotes puts hosts, with or without the control port, in front of the known remotes.
@@ -51,8 +54,11 @@ func (m *member) lostManagers() bool {
 	return m.isolated() || m.peers.BehindNAT() && !m.tunnel.Connected()
 }
 
-// searchManagers calls the remotes while this node has lost its managers, until ctx ends.
+// searchManagers calls the remotes while this node has lost its managers, until ctx ends. Searches overlap, so that a call to a former
+// address does not delay the next lookup.
 func (m *member) searchManagers(ctx context.Context) {
+	var searches sync.WaitGroup
+	defer searches.Wait()
 	backoff := loop.Backoff{Min: firstSearch, Max: slowestSearch, Jitter: true}
 	for wait := firstSearch; loop.Sleep(ctx, wait); {
 		if !m.lostManagers() {
@@ -60,13 +66,14 @@ func (m *member) searchManagers(ctx context.Context) {
 			wait = loop.UntilWhole(time.Now(), beaconEvery)
 			continue
 		}
-		found := false
-		for _, a := range peer.AskAll(m.remotes(), func(address string) (string, error) { return m.locate(ctx, address) }) {
-			m.log.Debug("looking for the managers", "remote", a.From, "peer", a.Value, "error", a.Err)
-			found = found || a.Err == nil
-		}
-		if found {
-			m.sync.Request()
+		for _, remote := range m.remotes() {
+			searches.Go(func() {
+				name, err := m.locate(wire.WithAllowance(ctx, searchAllowance), remote)
+				m.log.Debug("looking for the managers", "remote", remote, "peer", name, "error", err)
+				if err == nil {
+					m.sync.Request()
+				}
+			})
 		}
 		wait = backoff.Fail(time.Now())
 	}

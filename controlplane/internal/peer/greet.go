@@ -10,12 +10,13 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/identity"
+	"github.com/overlayd/overlayd/controlplane/wire"
 )
 
 // Greet calls the node at host:port, so that each of the two records where the other is. It returns that node, and the managers that
 // it knows. With the id "", any other node of the cluster may answer.
 func (c *Client) Greet(ctx context.Context, id, address string) (identity.Identity, []Manager, error) {
-	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
+	ctx, cancel := context.WithTimeout(ctx, CallTimeout+wire.Allowance(ctx))
 	defer cancel()
 	conn, err := c.Dial(ctx, identity.Expect{NodeID: id, Overdue: true}, address, ProtocolAPI)
 	if err != nil {
