@@ -86,13 +86,17 @@ func (e *engine) setPeers(now time.Time, configured []Peer) {
 			continue
 		}
 		p := e.peers.byName[address]
-		if p == nil {
+		isNew := p == nil
+		if isNew {
 			p = &peer{address: address, since: now, stirredAt: now, batches: batching{here: e.host.batches}, phase: fraction(e.random())}
 			heap.Push(&e.schedule, p)
 		}
 		p.listedAsNode, p.node = s.Node, s.Node && e.host.extended()
 		if p.setCandidates(s.Candidates, e.host.vxlanPort, e.budget.newPeers.next(now)) {
 			e.budget.newPeers.take(now)
+		}
+		if isNew {
+			p.recall(now, s.Outside)
 		}
 		byName[address] = p
 	}
@@ -167,7 +171,7 @@ func (e *engine) poll(now time.Time) time.Time {
 }
 
 func (e *engine) pollPeer(now time.Time, p *peer) {
-	if p.age(now) {
+	if !e.keepsMappings(p) && p.age(now) {
 		e.index()
 	}
 	// Repeat, because a new or doubtful choice makes further probes due.

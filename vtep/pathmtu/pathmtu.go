@@ -92,6 +92,8 @@ type Peer struct {
 	Address    netip.Addr   // identifies the peer
 	Candidates []netip.Addr // addresses in order of preference; Address is appended if missing
 	Node       bool         // it is a node of this host's cluster, which relays and hubs serve
+	// Outside is where a node behind NAT answered before a restart. It counts for a new peer only, and has to answer like any observed one.
+	Outside netip.AddrPort
 }
 
 // Learned is the source of a path MTU.

@@ -263,7 +263,8 @@ func (p *Prober) send(now time.Time) (refused bool) {
 func (p *Prober) SetPeers(peers []Peer) {
 	copied := make([]Peer, len(peers))
 	for i, peer := range peers {
-		copied[i] = Peer{Address: peer.Address, Candidates: append([]netip.Addr(nil), peer.Candidates...), Node: peer.Node}
+		copied[i] = peer
+		copied[i].Candidates = append([]netip.Addr(nil), peer.Candidates...)
 	}
 	p.request(func(a *requests) { a.peers, a.setPeers = copied, true })
 }

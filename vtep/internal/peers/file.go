@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/internal/diagnosis/health"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
@@ -33,13 +34,23 @@ type provenPath struct {
 	Local  netip.Addr  `json:"local"`
 	MTU    mtu.PathMTU `json:"mtu"` // with the header of a relay
 	Splits bool        `json:"splits,omitempty"`
+	// Outside is where a node behind NAT has answered this host, which is behind NAT too. It is all that is saved of such a path.
+	Outside netip.AddrPort `json:"outside,omitzero"`
 
-	fleeting bool // it passes a relay, or leads to a node behind NAT, so it is not saved
+	fleeting bool // it passes a relay, or leads to a node behind NAT, so its size is not saved
 	restored bool // it comes from the file, and no search has finished since
 }
 
 // provenPaths holds the proven paths by the name of the peer.
 type provenPaths map[netip.Addr]provenPath
+
+// outsideOf returns provenPath.Outside for a choice.
+func (t *Table) outsideOf(c *pathmtu.Choice) netip.AddrPort {
+	if !t.cluster.behindNAT() || !addr.IsPlaceholder(c.Peer) || c.Relay.IsValid() || c.TLS {
+		return netip.AddrPort{}
+	}
+	return netip.AddrPortFrom(c.Remote, c.Port)
+}
 
 // provenTo returns the last proven path to a peer, if both hosts still have its addresses.
 func (t *Table) provenTo(name netip.Addr) (provenPath, bool) {
@@ -74,7 +85,10 @@ func loadPaths(file string, log *slog.Logger) provenPaths {
 	}
 	for name, p := range stored {
 		p.restored = true
-		if p.MTU >= minPath {
+		if p.Outside.IsValid() {
+			p = provenPath{Outside: p.Outside, fleeting: true, restored: true}
+		}
+		if p.MTU >= minPath || p.Outside.IsValid() {
 			paths[name] = p
 		}
 	}
@@ -85,7 +99,9 @@ func loadPaths(file string, log *slog.Logger) provenPaths {
 func (all provenPaths) stored() provenPaths {
 	paths := provenPaths{}
 	for name, p := range all {
-		if !p.fleeting {
+		if p.Outside.IsValid() {
+			paths[name] = provenPath{Outside: p.Outside}
+		} else if !p.fleeting {
 			p.restored = false
 			paths[name] = p
 		}

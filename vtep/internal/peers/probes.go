@@ -145,6 +145,7 @@ func (t *Table) feed() {
 		_, isNode := t.cluster.nodes[name]
 		list = append(list, pathmtu.Peer{
 			Address: name, Candidates: slices.DeleteFunc(slices.Clone(t.cluster.nodes[name].Candidates), own), Node: isNode,
+			Outside: t.proven[name].Outside,
 		})
 	}
 	t.Prober.SetPeers(list)
@@ -198,7 +199,7 @@ func (t *Table) applyResults(now time.Time) (wait time.Duration, resized bool) {
 		t.cfg.Health.SetText(deadPath, subject(name), textIf(dead > 0, dead), "peer", name, "dead_ports", dead)
 		if c := &p.choice; isProof(c) {
 			t.proven[name] = provenPath{
-				Remote: c.Remote, Local: c.Local, MTU: withRelayHeader(c.Path, c.Relay), Splits: c.Splits,
+				Remote: c.Remote, Local: c.Local, MTU: withRelayHeader(c.Path, c.Relay), Splits: c.Splits, Outside: t.outsideOf(c),
 				fleeting: c.Relay.IsValid() || addr.IsPlaceholder(name),
 			}
 			t.cfg.Health.SetText(narrowPath, subject(name), textIf(mtu.UnderlayMTU(c.Path) < c.Underlay, c.Remote, c.Path),
