@@ -37,7 +37,7 @@ type provenPath struct {
 	// Outside is where a node behind NAT has answered this host, which is behind NAT too. It is all that is saved of such a path.
 	Outside netip.AddrPort `json:"outside,omitzero"`
 
-	fleeting bool // it passes a relay, or leads to a node behind NAT, so its size is not saved
+	fleeting bool // it passes a relay or TLS, or leads to a node behind NAT, so its size is not saved
 	restored bool // it comes from the file, and no search has finished since
 }
 

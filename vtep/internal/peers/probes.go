@@ -110,7 +110,7 @@ func (t *Table) TellKeyless(name netip.Addr) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, p := range t.find(name) {
-		if t.Prober != nil && p.status.Local.IsValid() {
+		if t.Prober != nil && (p.status.Local.IsValid() || p.status.TLS) {
 			t.Prober.Keyless(p.status.Local, p.controlAddress())
 		}
 	}
@@ -118,7 +118,7 @@ func (t *Table) TellKeyless(name netip.Addr) {
 
 // controlAddress returns the address to which the prober sends a control message for a peer.
 func (p *peer) controlAddress() netip.Addr {
-	if p.status.Port != 0 || p.status.Relay.IsValid() {
+	if p.status.Port != 0 || p.status.Relay.IsValid() || p.status.TLS {
 		return p.status.Address
 	}
 	return p.status.Remote
@@ -200,7 +200,7 @@ func (t *Table) applyResults(now time.Time) (wait time.Duration, resized bool) {
 		if c := &p.choice; isProof(c) {
 			t.proven[name] = provenPath{
 				Remote: c.Remote, Local: c.Local, MTU: withRelayHeader(c.Path, c.Relay), Splits: c.Splits, Outside: t.outsideOf(c),
-				fleeting: c.Relay.IsValid() || addr.IsPlaceholder(name),
+				fleeting: c.Relay.IsValid() || c.TLS || addr.IsPlaceholder(name),
 			}
 			t.cfg.Health.SetText(narrowPath, subject(name), textIf(mtu.UnderlayMTU(c.Path) < c.Underlay, c.Remote, c.Path),
 				"peer", name, "address", c.Remote, "device", c.Device, "underlay_mtu", c.Underlay, "path_mtu", c.Path)
