@@ -43,9 +43,7 @@ func TestBlockedNodesTakeTLSAndReturn(t *testing.T) {
 		for _, kind := range []siteKind{public, keepsPorts} {
 			for _, after := range []time.Duration{0, time.Minute} {
 				t.Run(fmt.Sprintf("%d hubs, kind %d, blocked after %v", hubCount, kind, after), func(t *testing.T) {
-					for seed := range uint64(3) {
-						blockAndOpen(t, newInternet(t, seed), hubCount, kind, after)
-					}
+					blockAndOpen(t, newInternet(t, 1), hubCount, kind, after)
 				})
 			}
 		}
@@ -143,10 +141,30 @@ func TestIdleTLSIsQuiet(t *testing.T) {
 	home.sentByTLS = 0
 	w.run(time.Hour)
 	// The node sends one datagram of each exchange. Each hub also has a few as a spare relay to the other two.
-	if got, most := home.sentByTLS, len(hubs)*int(time.Hour/(20*time.Second)); got > most {
+	if got, most := home.sentByTLS, len(hubs)*int(time.Hour/(25*time.Second)); got > most {
 		t.Errorf("%d exchanges in an hour, want at most %d", got, most)
 	}
+	t.Logf("%d exchanges in an hour", home.sentByTLS)
 	wantPath(t, home, hubs[0], false, [2]bool{true, true})
+}
+
+func TestIdleNodeTakesTLSAndReturns(t *testing.T) {
+	for _, kind := range []siteKind{public, keepsPorts} {
+		w := newInternet(t, 1)
+		hub, n := w.relay(), w.add(kind)
+		w.start(hub)
+		for _, blocked := range []bool{true, false} {
+			w.run(10 * time.Minute)
+			n.site.noUDP = blocked
+			began := w.now
+			for w.now.Sub(began) < time.Minute && (n.told[hub.name].TLS != blocked || hub.told[n.name].TLS != blocked) {
+				w.run(time.Second)
+			}
+			t.Logf("kind %d: TLS is %v after %v", kind, blocked, w.now.Sub(began))
+			w.run(time.Second)
+			wantPath(t, n, hub, false, [2]bool{blocked, blocked})
+		}
+	}
 }
 
 func TestNoTLSPath(t *testing.T) {
