@@ -246,6 +246,11 @@ bench-nat: ## compare a direct path through NAT with one without NAT, and a rela
 	@$(need-root)
 	$(GO) test $(TAGS) -run '^$$' -bench '^BenchmarkNAT$$' -benchtime $(ROUNDS)x -timeout 0 ./bench/compare
 
+.PHONY: bench-tls
+bench-tls: ## compare a relayed path over TLS with one over UDP, in four minutes (root)
+	@$(need-root)
+	$(GO) test $(TAGS) -run '^$$' -bench '^BenchmarkTLS$$' -benchtime $(ROUNDS)x -timeout 0 -v ./bench/internal/nat
+
 .PHONY: bench-kubernetes
 bench-kubernetes: ## compare pods with containers under Flannel's devices, count lost SYNs under SNAT, and measure network policy (root)
 	@$(need-root)
