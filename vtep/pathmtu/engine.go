@@ -248,8 +248,11 @@ func (e *engine) pollCandidate(now time.Time, c *candidate) {
 		pace.Watched, pace.Urgent = true, c.peer.direct() == nil
 	}
 	s.SetPace(pace)
-	was := s.State()
+	was, wasDoubtful := s.State(), s.Doubtful()
 	e.probes = s.Poll(now, e.probes[:0])
+	if !wasDoubtful && s.Doubtful() && c == c.peer.chosen && e.hubs.has(c.peer) {
+		e.doubtRelay(now, c.peer)
+	}
 	if n := s.blackHoles - c.blackHoles; n > 0 {
 		c.blackHoles += n
 		c.peer.blackHoles += n

@@ -37,6 +37,16 @@ func (e *engine) followHubs(now time.Time) {
 	}
 }
 
+// doubtRelay probes the busy paths through a hub that has missed a probe. They can then move before the path to that hub counts as lost.
+func (e *engine) doubtRelay(now time.Time, hub *peer) {
+	for _, p := range e.peers.order {
+		if c := p.chosen; c != nil && c.relay == hub && c.usable() && p.busy(now) {
+			c.search.Revalidate()
+			p.wake()
+		}
+	}
+}
+
 // direct returns the chosen candidate if it answers without a relay, and otherwise nil.
 func (p *peer) direct() *candidate {
 	if c := p.chosen; c != nil && c.relay == nil && c.usable() {
