@@ -224,7 +224,8 @@ func (n *Node) startJoined(ctx context.Context, call *joinCall, l *local, creds 
 	}
 	if err != nil {
 		if err := call.withdraw(creds); err != nil {
-			n.log.Warn("the join failed, and the managers still list this node: run `overlayctl node rm --force` on a manager", "error", err)
+			n.log.Warn("the join failed, and the managers still list this node: run `overlayctl node rm --force` on a manager",
+				"error", err)
 		}
 		return fmt.Errorf("join the cluster: %w", err)
 	}
@@ -234,7 +235,8 @@ func (n *Node) startJoined(ctx context.Context, call *joinCall, l *local, creds 
 	}
 	why := cmp.Or(ctx.Err(), errGone)
 	if call.withdraw(creds) != nil { // a member that may yet catch up is better than an entry without a host
-		return fmt.Errorf("this node has joined, but has not received the state of the cluster yet: %w; see `overlayctl cluster status`", why)
+		return fmt.Errorf("this node has joined, but has not received the state of the cluster yet: %w; see `overlayctl cluster status`",
+			why)
 	}
 	m.leave()
 	leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), peer.CallTimeout)

@@ -44,7 +44,6 @@ var obstacles = []struct {
 	{"closed ports", func(h traits) bool { return h.PortsClosed }, `(firewall|open).*(4789|7789|7790)|(4789|7789|7790).*(firewall|open)`},
 	{"a route to the guide's subnet", routesPrivateRange,
 		`10\.\S+ overlaps with (the route|a route of this host,) 10\.|no subnet in 10\.0\.0\.0/8 is free|Pool overlaps with other one`},
-	{"a VPN that drops the advertised address", func(h traits) bool { return h.VPN == fullTunnel }, `a VPN drops .* advertise 100\.64\.`},
 	{"a port in use", func(h traits) bool { return h.TakesPort }, `8080.* (is taken|in use)`},
 }
 

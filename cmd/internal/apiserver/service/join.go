@@ -159,10 +159,9 @@ func (s *Service) awaitPath(ctx context.Context, self *overlaydv1.Node, limit ti
 		return ""
 	}
 	fix := fmt.Sprintf("open UDP port %d in the firewalls between the hosts", self.VxlanPort)
-	manager := s.joinedManager()
-	if source, err := s.host.SourceTo(manager); err == nil && !slices.Contains(self.Addresses, source.String()) {
-		fix = fmt.Sprintf("its route to the manager %v has the source %v, and a VPN drops packets from the address that it advertises: "+
-			"advertise %[2]v, or %s", manager, source, fix)
+	if source, err := s.host.SourceTo(s.joinedManager()); err == nil && !slices.Contains(self.Addresses, source.String()) {
+		fix = fmt.Sprintf("%s; or advertise %v, the source of its route to the manager, because a VPN on that route drops other sources",
+			fix, source)
 	}
 	return fmt.Sprintf("no node has answered the path probes of this host within %v, so its containers reach no other host: %s", limit, fix)
 }
