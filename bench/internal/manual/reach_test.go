@@ -43,6 +43,9 @@ func TestReachability(t *testing.T) {
 	if err == nil || !strings.Contains(out, "open UDP port 4789") || strings.Contains(manager.run("overlayctl node ls"), first.Name) {
 		t.Fatalf("a join without a path: %v, %s", err, out)
 	}
+	first.Sh("cd %s; %s --wait & until overlayctl node ls; do sleep 0.1; done; kill $!; wait $! || true", dir, join)
+	manager.Until("! overlayctl node ls | grep %s", first.Name)
+	first.Until("! overlayctl node ls")
 	first.Sh(admitAll)
 	for _, h := range []host{first, second} {
 		if out := h.run(join + " --wait"); warning.MatchString(out) || strings.Contains(out, "NAT") {

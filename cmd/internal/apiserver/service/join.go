@@ -21,6 +21,8 @@ import (
 const (
 	// pathTime is how long a join waits for an answer to its path probes before it warns. It allows for the move to a TLS connection.
 	pathTime = 8 * time.Second
+	// answerTime is the part of the caller's time that the tests leave for the answer.
+	answerTime = 2 * time.Second
 	// leaveTime limits the removal of a node whose join has failed.
 	leaveTime = 20 * time.Second
 )
@@ -43,8 +45,8 @@ func (s *Service) Join(ctx context.Context, req *overlaydv1.JoinRequest) (*overl
 	}
 	isNew := former == "" // otherwise it is readmitted, with its endpoints
 	res, err := s.checkJoin(ctx, isNew, time.Duration(req.WaitMs)*time.Millisecond)
-	if err != nil && isNew {
-		return nil, s.leaveAgain(ctx, err)
+	if failure := cmp.Or(ctx.Err(), err); failure != nil && isNew { // a caller that has given up reports a failure, too
+		return nil, s.leaveAgain(ctx, failure)
 	}
 	return res, err
 }
@@ -68,6 +70,11 @@ func (s *Service) checkJoin(ctx context.Context, isNew bool, wait time.Duration)
 	cluster, self, err := s.joined(ctx)
 	if err != nil {
 		return nil, err
+	}
+	if end, bounded := ctx.Deadline(); bounded { // a test that only warns must not make the join fail
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, end.Add(-answerTime))
+		defer cancel()
 	}
 	res := &overlaydv1.JoinResponse{ClusterId: cluster, Node: self}
 	problem := s.unreached(ctx)
