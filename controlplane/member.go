@@ -123,6 +123,7 @@ func newMember(n *Node, l *local, creds *identity.Credentials) *member {
 			Behind:     m.sync.Compare,
 			Conflict:   m.clones.Conflict,
 			Tunnel:     m.tunnel,
+			Hubs:       m.tunnel,
 		},
 	}
 	m.gossip.hooks.Beacon = m.heardBeacon

@@ -222,6 +222,8 @@ func (l *late) Paths() []vtep.PathStatus        { return show(l, tunnel.Paths) }
 func (l *late) ProbeCounters() pathmtu.Counters { return show(l, tunnel.ProbeCounters) }
 func (l *late) Drops() []vtep.DropCount         { return show(l, tunnel.Drops) }
 
+func (l *late) InUse() bool { return show(l, tunnel.InUse) }
+
 func (l *late) HasNetwork(name string) bool {
 	return show(l, func(t tunnel) bool { return t.HasNetwork(name) })
 }

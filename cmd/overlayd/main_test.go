@@ -63,6 +63,8 @@ func (f *fakeTunnel) TestPaths(context.Context) {}
 
 func (f *fakeTunnel) TestSomePaths(context.Context) {}
 
+func (f *fakeTunnel) InUse() bool { return false }
+
 func (f *fakeTunnel) Capture(context.Context, vtep.CaptureConfig, func(vtep.Captures) error) error {
 	return errors.ErrUnsupported
 }

@@ -100,6 +100,7 @@ func newMember(cfg *config.Config, tun *late, log *slog.Logger) (*member, error)
 		return nil, err
 	}
 	tun.port = cp.VXLANPort
+	cp.FollowTraffic(tun.InUse)
 	self, _ := cp.Self()
 	keeper.AdmitReplica(self, cp.Tables()) // the host's rules are written before the agent starts
 	a := agent.New(agent.Config{

@@ -40,6 +40,7 @@ type tunnel interface {
 	SetAddresses([]netip.Addr) error
 	SetScope(*route.Scope)
 	StopPredecessor()
+	InUse() bool
 	Run(context.Context) error
 	Close() error
 }
