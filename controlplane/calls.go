@@ -18,6 +18,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
+	"github.com/overlayd/overlayd/controlplane/wire"
 )
 
 // Timeouts of requests to one node.
@@ -59,7 +60,7 @@ func (n *Node) Capture(ctx context.Context, id string, req *peerv1.CaptureReques
 		ctx, cancel := context.WithCancelCause(ctx)
 		defer cancel(nil)
 		noAnswer := silent("it", x)
-		late := time.AfterFunc(captureTime, func() { cancel(noAnswer) })
+		late := time.AfterFunc(captureTime+wire.Allowance(ctx), func() { cancel(noAnswer) })
 		defer late.Stop()
 		stream, err := c.Capture(ctx, req)
 		if err == nil {

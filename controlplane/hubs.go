@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"time"
 
 	"github.com/overlayd/overlayd/controlplane/identity"
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
@@ -69,4 +70,14 @@ func (m *member) serveAsHub(ctx context.Context, listener net.Listener) {
 		m.peers.CalledFrom(caller.NodeID, conn.RemoteAddr().String())
 		serving.Go(func() { m.tunnel.Serve(ctx, conn, caller.NodeID) })
 	}
+}
+
+// Allowance returns what the slowest line adds to a call between this node and another. It follows the round trips of the connections to the
+// hubs, and is 0 in a cluster without hubs. A caller with a deadline of its own adds it.
+func (n *Node) Allowance() time.Duration {
+	m := n.member.Load()
+	if m == nil {
+		return 0
+	}
+	return m.tunnel.LongestAllowance()
 }

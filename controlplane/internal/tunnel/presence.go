@@ -2,7 +2,9 @@ package tunnel
 
 import (
 	"bytes"
+	"maps"
 	"net/netip"
+	"slices"
 	"time"
 )
 
@@ -53,19 +55,13 @@ func (t *Tunnel) vouchesFor(node netip.Addr) bool {
 
 // Guests returns the placeholders of the nodes for which this hub answers probes.
 func (t *Tunnel) Guests() []netip.Addr {
+	return slices.DeleteFunc(t.guestNodes(), func(node netip.Addr) bool { return !t.vouchesFor(node) })
+}
+
+func (t *Tunnel) guestNodes() []netip.Addr {
 	t.mu.Lock()
-	nodes := make([]netip.Addr, 0, len(t.guests))
-	for node := range t.guests {
-		nodes = append(nodes, node)
-	}
-	t.mu.Unlock()
-	var out []netip.Addr
-	for _, node := range nodes {
-		if t.vouchesFor(node) {
-			out = append(out, node)
-		}
-	}
-	return out
+	defer t.mu.Unlock()
+	return slices.Collect(maps.Keys(t.guests))
 }
 
 // SendToGuests sends a gossip packet to the nodes of Guests, on this hub's own sessions alone.
@@ -100,9 +96,12 @@ func (t *Tunnel) Resting() bool {
 }
 
 // Passive reports whether this node leaves the probing of other nodes to the rest of the cluster. That holds while it rests, and while its
-// line is so slow that it would suspect them all.
+// line is so slow that it would suspect them all. A hub is never passive, so some nodes always probe.
 func (t *Tunnel) Passive() bool {
-	if !t.behindNAT.Load() {
+	t.mu.Lock()
+	isHub := slices.Contains(t.hubs, t.cfg.Self)
+	t.mu.Unlock()
+	if isHub {
 		return false
 	}
 	return t.Resting() || t.Connected() && t.ownDelay() > slowRoundTrip
@@ -116,6 +115,15 @@ func (t *Tunnel) Allowance(node netip.Addr) time.Duration {
 		delay = max(delay, g.promised().roundTrip)
 	}
 	return roundTrips * delay
+}
+
+// LongestAllowance returns the largest Allowance for any node.
+func (t *Tunnel) LongestAllowance() time.Duration {
+	longest := t.Allowance(t.self)
+	for _, node := range t.guestNodes() {
+		longest = max(longest, t.Allowance(node))
+	}
+	return longest
 }
 
 // ownDelay returns the round trip to the nearest hub, or 0 without one.

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// askTime is the longest that a silent node delays the answer.
+	// askTime is the longest that a silent node delays the answer, unless a line is slow.
 	askTime = 3 * time.Second
 	// managersTime is how long this host may take to pass labels to the managers, or to read the tokens.
 	managersTime = 2 * time.Second
@@ -29,6 +29,7 @@ const (
 type Cluster interface {
 	Self() (node, cluster string)
 	Tables() *state.Replica
+	Allowance() time.Duration
 	Checkpoint() *peerv1.Checkpoint
 	CheckpointWithTokens(context.Context) (*peerv1.Checkpoint, error)
 	Await(context.Context, *peerv1.Checkpoint) error
@@ -59,7 +60,7 @@ func (s *Service) Confirm(ctx context.Context, req *overlaydv1.ConfirmRequest) (
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTime)
+	ctx, cancel := context.WithTimeout(ctx, askTime+s.Cluster.Allowance())
 	defer cancel()
 	var answers []controlplane.Listing
 	var asking sync.WaitGroup
@@ -77,7 +78,7 @@ func (s *Service) Confirm(ctx context.Context, req *overlaydv1.ConfirmRequest) (
 
 // checkpoint returns the state that the nodes must have.
 func (s *Service) checkpoint(ctx context.Context, req *overlaydv1.ConfirmRequest) (*peerv1.Checkpoint, error) {
-	ctx, cancel := context.WithTimeout(ctx, managersTime)
+	ctx, cancel := context.WithTimeout(ctx, managersTime+s.Cluster.Allowance())
 	defer cancel()
 	if req.Labels && !loop.Until(ctx, labelsPoll, s.Host.LabelsShared) {
 		return nil, api.Errorf(api.Unavailable, "",

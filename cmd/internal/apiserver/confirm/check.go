@@ -24,7 +24,7 @@ var holds = []string{"policy_held", "protection_held"}
 
 // Check says whether this host's kernel enforces the state of a checkpoint. It waits a moment for that.
 func (s *Service) Check(ctx context.Context, c *peerv1.Checkpoint) *peerv1.Confirmation {
-	ctx, cancel := context.WithTimeout(ctx, checkTime)
+	ctx, cancel := context.WithTimeout(ctx, checkTime+s.Cluster.Allowance())
 	defer cancel()
 	if err := s.Cluster.Await(ctx, c); err != nil {
 		return &peerv1.Confirmation{Problem: err.Error()}

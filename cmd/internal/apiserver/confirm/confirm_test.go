@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
@@ -21,6 +22,8 @@ type node struct {
 }
 
 func (n node) Await(context.Context, *peerv1.Checkpoint) error { return n.replica }
+
+func (node) Allowance() time.Duration { return 0 }
 
 func (n node) Apply(context.Context) ([]*overlaydv1.Finding, error) {
 	return []*overlaydv1.Finding{{Check: "disk", Problem: "full"}, {Check: n.failing, Problem: "no nftables"}}, n.kernel
