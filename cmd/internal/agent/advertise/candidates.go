@@ -53,10 +53,10 @@ var (
 
 // Candidates returns the addresses to advertise, in order of preference. Local addresses come first, because they are
 // reached directly. Addresses that cannot be bound here, such as floating IPs, follow. If none of the given addresses
-// of a family is local, Candidates adds the source address of the route to the first IP address in remotes, or of the default
-// route.
-func Candidates(host Host, advertise, remotes []string) ([]netip.Addr, controlplane.Choice, error) {
-	choice := controlplane.Choice{Toward: firstAddress(remotes)}
+// is local, Candidates adds the source address of the route to the first IP address in remotes, or of the default
+// route. resolved has those of the addresses that come from names.
+func Candidates(host Host, advertise, remotes []string, resolved ...netip.Addr) ([]netip.Addr, controlplane.Choice, error) {
+	choice := controlplane.Choice{Toward: firstAddress(remotes), Resolved: resolved}
 	var local, elsewhere []netip.Addr
 	for _, t := range advertise {
 		a, err := netip.ParseAddr(t)
@@ -70,8 +70,8 @@ func Candidates(host Host, advertise, remotes []string) ([]netip.Addr, controlpl
 			elsewhere = append(elsewhere, a)
 		}
 	}
-	if needsOwnAddress(host, choice.Stated) {
-		choice.Derived = true
+	choice.Derived = needsDerived(host, choice)
+	if choice.Derived {
 		own, err := sources(host, choice.Toward)
 		if err != nil {
 			own = onUplink(host)
@@ -90,20 +90,20 @@ func Candidates(host Host, advertise, remotes []string) ([]netip.Addr, controlpl
 	return append(local, elsewhere...), choice, nil
 }
 
-// needsOwnAddress reports whether the stated addresses leave the VTEP nothing to bind, at all or in one of their families. A home with
-// forwarded ports has its IPv6 address on the host, and its IPv4 address on the router.
-func needsOwnAddress(host Host, stated []netip.Addr) bool {
-	hasLocal := map[int]bool{} // by the length of a family's addresses
-	for _, a := range stated {
+// needsDerived reports whether the stated addresses leave a host without one of its own to listen on. For a name that holds for each
+// family, because its AAAA record may lead to the host while its A record leads to a router.
+func needsDerived(host Host, c controlplane.Choice) bool {
+	local := slices.DeleteFunc(slices.Clone(c.Stated), func(a netip.Addr) bool {
 		_, has := host.HasAddress(a)
-		hasLocal[a.BitLen()] = hasLocal[a.BitLen()] || has
+		return !has
+	})
+	if slices.ContainsFunc(local, func(a netip.Addr) bool { return !slices.Contains(c.Resolved, a) }) {
+		return false // the operator has chosen an interface
 	}
-	for _, has := range hasLocal {
-		if !has {
-			return true
-		}
+	lacksFamily := func(a netip.Addr) bool {
+		return !slices.ContainsFunc(local, func(l netip.Addr) bool { return l.Is4() == a.Is4() })
 	}
-	return len(stated) == 0
+	return len(local) == 0 || slices.ContainsFunc(c.Resolved, lacksFamily)
 }
 
 // renewed recomputes a node's derived addresses. Addresses that the host still has stay in front, because the first one

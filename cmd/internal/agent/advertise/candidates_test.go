@@ -60,7 +60,6 @@ func TestCandidates(t *testing.T) {
 		"floating alone":                   {four, "203.0.113.7", "203.0.113.1:7789", "192.0.2.10 203.0.113.7"},
 		"floating first":                   {four, "203.0.113.7 192.0.2.10", "", "192.0.2.10 203.0.113.7"},
 		"two floating":                     {both, "203.0.113.7 203.0.113.8", "198.51.100.1:7789", "198.51.100.10 2001:db8:1::10 203.0.113.7 203.0.113.8"},
-		"floating in one family":           {both, "203.0.113.7 2001:db8:1::10", "", "192.0.2.10 2001:db8:1::10 203.0.113.7"},
 		"no route":                         {routed{}, "", "", "!no address is given, and none can be derived"},
 		"floating alone, and no own":       {routed{}, "203.0.113.7", "", "!none of 203.0.113.7 is on an interface of this host, and its own address cannot be derived"},
 		"no address":                       {four, "h1", "", `!"h1" is not an IP address`},

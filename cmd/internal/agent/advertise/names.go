@@ -43,8 +43,8 @@ type Resolver interface {
 // Expansion is a list of addresses and names to advertise, with each name replaced by its addresses.
 type Expansion struct {
 	Addresses []string
-	names     []string
-	resolved  []netip.Addr
+	Names     []string     // as in controlplane.Choice
+	Resolved  []netip.Addr // as in controlplane.Choice
 }
 
 // Expand resolves the names among the elements of advertise.
@@ -58,20 +58,14 @@ func Expand(ctx context.Context, r Resolver, advertise []string) (e Expansion, _
 		if err != nil {
 			return e, api.Errorf(api.Invalid, "advertise", "%w: correct the name or its records, or give an IP address", err)
 		}
-		e.names = append(e.names, text)
+		e.Names = append(e.Names, text)
 		for _, a := range found {
-			if !slices.Contains(advertise, a.String()) && !slices.Contains(e.resolved, a) {
-				e.Addresses, e.resolved = append(e.Addresses, a.String()), append(e.resolved, a)
+			if !slices.Contains(advertise, a.String()) && !slices.Contains(e.Resolved, a) {
+				e.Addresses, e.Resolved = append(e.Addresses, a.String()), append(e.Resolved, a)
 			}
 		}
 	}
 	return e, nil
-}
-
-// Note returns the choice that was made for e.Addresses, with the names that they came from.
-func (e Expansion) Note(c controlplane.Choice) controlplane.Choice {
-	c.Names, c.Resolved = e.names, e.resolved
-	return c
 }
 
 // lookUp returns the addresses of a name that other hosts can use. They are sorted, because name servers rotate their answers.
@@ -83,8 +77,9 @@ func lookUp(ctx context.Context, r Resolver, name string) ([]netip.Addr, error) 
 		return nil, fmt.Errorf("the name %s cannot be resolved: %w", name, err)
 	}
 	var found []netip.Addr
-	for _, a := range answers {
-		if a = a.Unmap(); a.IsGlobalUnicast() && usable(a) && !slices.Contains(found, a) {
+	for i := range answers {
+		answers[i] = answers[i].Unmap()
+		if a := answers[i]; a.IsGlobalUnicast() && usable(a) && !slices.Contains(found, a) {
 			found = append(found, a)
 		}
 	}
@@ -111,7 +106,7 @@ func withResolved(host Host, c controlplane.Choice, found []netip.Addr) (_ contr
 		return c, false
 	}
 	c.Stated, c.Resolved = stated, resolved
-	c.Derived = needsOwnAddress(host, stated)
+	c.Derived = needsDerived(host, c)
 	return c, true
 }
 

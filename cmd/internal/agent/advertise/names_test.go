@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
@@ -39,10 +40,25 @@ func TestExpand(t *testing.T) {
 		"many":             "has 5 addresses",
 	} {
 		e, err := Expand(t.Context(), z, strings.Fields(advertise))
-		c := e.Note(controlplane.Choice{})
-		if got := fmt.Sprint(e.Addresses, c.Names, c.Resolved, err); !strings.Contains(got, want) {
+		if got := fmt.Sprint(e.Addresses, e.Names, e.Resolved, err); !strings.Contains(got, want) {
 			t.Errorf("%s: %s, want %s", advertise, got, want)
 		}
+	}
+}
+
+// The router forwards IPv4 and routes IPv6, so the name has one address of the host and one of the router.
+func TestNameOfADualStackHome(t *testing.T) {
+	h := routed{has: []string{"192.0.2.10", "2001:db8::10"}, routes: map[string]string{"0.0.0.0/0": "192.0.2.10", "::/0": "2001:db8::10"}}
+	e, err := Expand(t.Context(), zone{"home": "203.0.113.1 2001:db8::10"}, []string{"home"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, choice, err := Candidates(h, e.Addresses, nil, e.Resolved...)
+	if want := "[192.0.2.10 2001:db8::10 203.0.113.1]"; err != nil || fmt.Sprint(got) != want {
+		t.Fatalf("the addresses are %v, want %s (%v)", got, want, err)
+	}
+	if later, err := wanted(h, choice, got, nil); err != nil || !slices.Equal(later, got) {
+		t.Errorf("they change to %v (%v)", later, err)
 	}
 }
 
@@ -86,11 +102,12 @@ func TestAddressesFollowTheName(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			_, choice, err := Candidates(r.h, e.Addresses, nil)
+			_, choice, err := Candidates(r.h, e.Addresses, nil, e.Resolved...)
 			if err != nil {
 				t.Fatal(err)
 			}
-			r.m.choice = e.Note(choice)
+			r.m.choice = choice
+			r.m.choice.Names = e.Names
 			r.tell(strings.Fields(c.known)...)
 			r.proposes(3)
 			log := slog.New(slog.DiscardHandler)

@@ -15,9 +15,10 @@ import (
 
 // Request holds the operator's arguments of init, join or `node update`.
 type Request struct {
-	Advertise []string // empty = derive the addresses
-	Remotes   []string // as for advertise.Candidates
-	Underlay  []string // as for route.ParseAllowed; empty = keep the node's list
+	Advertise []string     // empty = derive the addresses
+	Resolved  []netip.Addr // as for advertise.Candidates
+	Remotes   []string     // as for advertise.Candidates
+	Underlay  []string     // as for route.ParseAllowed; empty = keep the node's list
 	// Nodes are the addresses in a backup, the managers' first. They stand in for Remotes.
 	Nodes []netip.Addr
 }
@@ -89,7 +90,8 @@ func (c *Change) choose(h *host, on advertise.Host, req Request, allowed route.A
 			req.Remotes = []string{a.String()}
 		}
 	}
-	c.Addresses, c.Choice, err = advertise.Candidates(confined{on, func() view { return within }}, req.Advertise, req.Remotes)
+	allowedHost := confined{on, func() view { return within }}
+	c.Addresses, c.Choice, err = advertise.Candidates(allowedHost, req.Advertise, req.Remotes, req.Resolved...)
 	if err != nil {
 		return err
 	}

@@ -44,9 +44,9 @@ func (s *Service) place(ctx context.Context, req uplink.Request) (placement, err
 	if err != nil {
 		return placement{}, err
 	}
-	req.Advertise = expansion.Addresses
+	req.Advertise, req.Resolved = expansion.Addresses, expansion.Resolved
 	p, err := s.placeAddresses(req)
-	p.choice = expansion.Note(p.choice)
+	p.choice.Names = expansion.Names
 	return p, err
 }
 
@@ -73,7 +73,7 @@ func (s *Service) placeAddresses(req uplink.Request) (p placement, err error) {
 			return p, api.Errorf(api.Refused, "underlay", "this program cannot limit the underlay: use overlayd")
 		}
 		p.begin, p.end = func() error { return nil }, func(bool) {}
-		p.addresses, p.choice, err = advertise.Candidates(s.host, req.Advertise, req.Remotes)
+		p.addresses, p.choice, err = advertise.Candidates(s.host, req.Advertise, req.Remotes, req.Resolved...)
 		return p, err
 	}
 	c, err := host.Uplinks().Choose(s.host, req)
@@ -122,7 +122,7 @@ func (s *Service) setUnderlay(n *statev1.Node, list []string) error {
 	if !was.Derived && len(stated) == 0 { // the first release did not store the choice
 		stated = n.Addresses
 	}
-	p, err := s.placeAddresses(uplink.Request{Advertise: stated, Remotes: s.joinedThrough(), Underlay: list})
+	p, err := s.placeAddresses(uplink.Request{Advertise: stated, Resolved: was.Resolved, Remotes: s.joinedThrough(), Underlay: list})
 	if err != nil {
 		return err
 	}
