@@ -8,6 +8,7 @@
 //	cluster_test.go  the daemons, and what the test reads from them
 //	traffic_test.go  the containers' datagrams, and the upload that fills a slow line
 //	sites_test.go    the events, and what must hold after each
+//	names_test.go    a manager at home with a name, and the warnings of clear text
 //	idle_test.go     the bytes of an idle worker, in make soak
 //
 // The daemon has no settings for its timers. An outage therefore outlasts those of paths, sessions and gossip in real time, and does not

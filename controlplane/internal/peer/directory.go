@@ -258,18 +258,10 @@ func (d *Directory) withFound(id string, addresses []string) []string {
 	return addresses
 }
 
-// ownLast moves this node's own control port to the end. A node at another site may have the private address of one behind NAT.
+// ownLast moves this node's own control port to the end. It stays, because the state may have a former address of this node.
 func (d *Directory) ownLast(addresses []string) []string {
-	if !d.BehindNAT() {
-		return addresses
-	}
-	for _, a := range d.Addresses() {
-		own := netip.AddrPortFrom(a, d.Self.ControlPort).String()
-		if i := slices.Index(addresses, own); i >= 0 {
-			addresses = append(slices.Delete(addresses, i, i+1), own)
-		}
-	}
-	return addresses
+	out := d.withoutOwn(slices.Clone(addresses), d.Self.ControlPort)
+	return append(out, slices.DeleteFunc(addresses, func(a string) bool { return slices.Contains(out, a) })...)
 }
 
 // Managers returns the other managers in random order, the silent and the dead ones last. Before there is a replica, it returns the

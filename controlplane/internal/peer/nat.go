@@ -32,7 +32,7 @@ func throughHubs(n *statev1.Node, port uint32) string {
 func (d *Directory) callAddresses(n *statev1.Node) []string {
 	out := d.Controls(n)
 	if !n.BehindNat && d.HasHubs != nil && d.HasHubs() {
-		return append(out, throughHubs(n, n.ControlPort))
+		return append(d.withoutOwn(out, d.Self.ControlPort), throughHubs(n, n.ControlPort))
 	}
 	if !n.BehindNat || !d.BehindNAT() {
 		return out
@@ -52,7 +52,20 @@ func (d *Directory) callAddresses(n *statev1.Node) []string {
 func (d *Directory) GossipAddresses(n *statev1.Node) []string {
 	out := d.Ports(n, n.GetGossipPort())
 	if n != nil && !n.BehindNat && d.BehindNAT() {
-		out = append(out, throughHubs(n, n.GossipPort))
+		out = append(d.withoutOwn(out, d.Self.GossipPort), throughHubs(n, n.GossipPort))
 	}
 	return out
+}
+
+// withoutOwn removes this node's own port from the addresses of another. If this node is behind NAT, one at another site may have its
+// private address.
+func (d *Directory) withoutOwn(addresses []string, port uint16) []string {
+	if !d.BehindNAT() {
+		return addresses
+	}
+	own := d.Addresses()
+	return slices.DeleteFunc(addresses, func(address string) bool {
+		at, err := netip.ParseAddrPort(address)
+		return err == nil && at.Port() == port && slices.Contains(own, at.Addr())
+	})
 }

@@ -104,7 +104,8 @@ func (s *Service) directPaths() map[string]netip.Addr {
 	byPeer := make(map[netip.Addr]netip.Addr, len(paths))
 	for i := range paths {
 		p := &paths[i]
-		if p.Learned == vtep.LearnedProbe && agent.Reachable(p) && !p.Relay.IsValid() && !addr.IsPlaceholder(p.Remote) {
+		isDirect := !p.Relay.IsValid() && !p.TLS && !addr.IsPlaceholder(p.Remote)
+		if isDirect && p.Learned == vtep.LearnedProbe && agent.Reachable(p) {
 			byPeer[p.Peer] = p.Remote
 		}
 	}

@@ -66,10 +66,10 @@ func (l *link) sized() {
 	l.add(merge.LocalSize, l.local.sized(l.ends(), l.daemon.Port))
 }
 
-// detour finds a peer on the same subnet that is reached through a router.
+// detour finds a peer on the same subnet that is reached through a router. With NAT in between, equal subnets may be at different sites.
 func (l *link) detour() {
 	onLink, p := l.daemon.OnLink, &l.path
-	if p.Relay.IsValid() || p.TLS || l.behindNAT() {
+	if p.Relay.IsValid() || p.TLS || l.crossesNAT() {
 		return
 	}
 	throughRouter := p.Remote.IsValid() && !onLink[p.Remote]
