@@ -41,7 +41,7 @@ func (n *Node) Locate(ctx context.Context, remotes []string) ([]*overlaydv1.Loca
 	}
 	var out []*overlaydv1.Location
 	var answered []string
-	for _, a := range peer.AskAll(addresses, func(address string) (string, error) { return m.locate(ctx, address) }) {
+	for _, a := range peer.AskAll(addresses, func(address string) (string, error) { return m.locate(ctx, address, nil) }) {
 		l := &overlaydv1.Location{Remote: a.From, Node: a.Value}
 		if a.Err != nil {
 			l.Problem = a.Err.Error()
@@ -71,23 +71,23 @@ func controlAddress(remote string, usualPort uint16) (string, error) {
 	return net.JoinHostPort(host, port), nil
 }
 
-// locate greets the node at an address, and then the managers that it knows. It returns the node's name.
-func (m *member) locate(ctx context.Context, address string) (string, error) {
-	id, managers, err := m.greet(ctx, "", address)
+// locate greets the node at an address, and then the managers that it knows. It returns the node's name. first may be nil.
+func (m *member) locate(ctx context.Context, address string, first peer.Errand) (string, error) {
+	id, managers, err := m.greet(ctx, "", address, first)
 	if err != nil {
 		return "", err
 	}
 	managers = slices.DeleteFunc(managers, func(x peer.Manager) bool { return x.ID == id || x.ID == m.self.ID })
 	peer.AskAll(managers[:min(len(managers), maxLocated)], func(x peer.Manager) (string, error) {
-		_, _, err := m.greet(ctx, x.ID, x.Address) // that node may know only former addresses too
+		_, _, err := m.greet(ctx, x.ID, x.Address, nil) // that node may know only former addresses too
 		return "", err
 	})
 	return cmp.Or(m.peers.Replica.Node(id).GetName(), id), nil
 }
 
-// greet is peer.Client.Greet. It also fetches the state from a manager that the replica lacks, because nothing else would call that one.
-func (m *member) greet(ctx context.Context, id, address string) (string, []peer.Manager, error) {
-	other, managers, err := m.peers.Greet(ctx, id, address)
+// greet is peer.Client.GreetAfter. It also fetches the state from a manager that the replica lacks, because nothing else would call it.
+func (m *member) greet(ctx context.Context, id, address string, first peer.Errand) (string, []peer.Manager, error) {
+	other, managers, err := m.peers.GreetAfter(ctx, id, address, first)
 	if err != nil {
 		return "", nil, err
 	}

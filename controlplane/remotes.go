@@ -9,6 +9,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/identity"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
 	"github.com/overlayd/overlayd/controlplane/wire"
 	"github.com/overlayd/overlayd/internal/loop"
 )
@@ -51,7 +54,7 @@ func isAddress(remote string) bool {
 // lostManagers reports whether no manager answers this node. Gossip alone may take long to tell, so a node behind NAT also goes by its
 // connections to the hubs.
 func (m *member) lostManagers() bool {
-	return m.isolated() || m.peers.BehindNAT() && !m.tunnel.Connected()
+	return m.isolated() || m.peers.BehindNAT() && m.tunnel.Doubtful()
 }
 
 // searchManagers calls the remotes while this node has lost its managers, until ctx ends. Searches overlap, so that a call to a former
@@ -68,7 +71,7 @@ func (m *member) searchManagers(ctx context.Context) {
 		}
 		for _, remote := range m.remotes() {
 			searches.Go(func() {
-				name, err := m.locate(wire.WithAllowance(ctx, searchAllowance), remote)
+				name, err := m.locate(wire.WithAllowance(ctx, searchAllowance), remote, m.catchUp)
 				m.log.Debug("looking for the managers", "remote", remote, "peer", name, "error", err)
 				if err == nil {
 					m.sync.Request()
@@ -76,6 +79,17 @@ func (m *member) searchManagers(ctx context.Context) {
 			})
 		}
 		wait = backoff.Fail(time.Now())
+	}
+}
+
+// catchUp fetches the changes from a manager that the search has found. They have its new addresses, and the usual request may still be
+// waiting at a former one.
+func (m *member) catchUp(ctx context.Context, found identity.Identity, to peer.Target) {
+	if found.Role != statev1.Role_ROLE_MANAGER || m.manager.Server() != nil {
+		return
+	}
+	if err := m.sync.Fetch(ctx, to, false); err != nil {
+		m.log.Debug("cannot ask the managers for changes", "error", err)
 	}
 }
 
