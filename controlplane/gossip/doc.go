@@ -47,6 +47,8 @@
 //	rejoin     joins missing managers, expires dead nodes          Run
 //	guests     announces digests to the nodes behind NAT           Run, with Config.Hubs
 //	revive     joins those of them that gossip takes for gone      Run, with Config.Hubs
+//	silence    suspects the nodes that a hub no longer hears       Run, with Config.Hubs
+//	refresh    exchanges membership for a node behind NAT          Run, with Config.Hubs
 //	join       one per address, at most 8 at a time                Join
 //	attempt    dials one address of a node that has several        at most 5 s, or until Close
 //

@@ -51,6 +51,7 @@ type Gossip struct {
 	pacer       pacer
 	excuser     excuser
 	sockets     *sockets // nil with Config.Transport
+	transport   *transport
 	list        *memberlist.Memberlist
 	closed      atomic.Bool
 	joins       sync.WaitGroup // joins started by rejoin
@@ -107,6 +108,7 @@ func New(cfg Config) (*Gossip, error) {
 		ackPayload: delegate{g}.AckPayload, standIn: standIn{hubs: cfg.Hubs},
 	}
 	t.start()
+	g.transport = t
 	g.list, err = memberlist.Create(g.memberlistConfig(t))
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("starting gossip: %w", err), t.Shutdown())
@@ -255,6 +257,8 @@ func (g *Gossip) Run(ctx context.Context) error {
 	if g.cfg.Hubs != nil {
 		wg.Go(func() { g.announceToGuests(ctx) })
 		wg.Go(func() { g.reviveGuests(ctx) })
+		wg.Go(func() { g.watchHeard(ctx) })
+		wg.Go(func() { g.exchangeAsGuest(ctx) })
 	}
 	wg.Wait()
 	return nil

@@ -1,30 +1,25 @@
 package gossip
 
 import (
-	"context"
 	"errors"
-	"fmt"
-	"log/slog"
 	"maps"
-	"math/rand/v2"
 	"net/netip"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/memberlist"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
-	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // A member behind NAT may pay for each byte, and may sit behind a queue of seconds. Its hubs hear its pings anyway, so they stand in for it:
 //
 //   - A hub answers the probes for that member while it hears from it.
 //   - A passive member acknowledges its own probes. It learns of failures from the others.
-//   - Nobody starts a periodic exchange with that member. It starts its own, and rarely while it rests.
+//   - Nobody starts a periodic exchange with that member. It starts one after each interruption, and rarely otherwise.
 //   - A hub tells that member of each new digest, which acknowledgements would otherwise carry.
 //   - A hub exchanges membership with a node that it hears from, but that gossip takes for gone.
+//   - A hub suspects a node that it no longer hears. The few nodes that still probe would take long to get to it.
 
 // Hubs is what the connections between nodes and hubs know. Nodes are given by their placeholders. No method may block.
 type Hubs interface {
@@ -34,31 +29,31 @@ type Hubs interface {
 	Passive() bool
 	// Resting reports whether this node is idle, and its hubs tell it of changes.
 	Resting() bool
+	// Reconnected returns when this node last got a hub's answer after a time without one. It is zero unless this node is behind NAT and
+	// a hub answers.
+	Reconnected() time.Time
 	// Allowance returns what a slow line adds to the timeouts of an exchange with a node.
 	Allowance(node netip.Addr) time.Duration
 	// Guests returns the nodes for which this node, as a hub, answers probes.
 	Guests() []netip.Addr
+	// Heard returns all nodes that this node, as a hub, hears from in time.
+	Heard() []netip.Addr
 	// SendToGuests sends a packet to each of Guests.
 	SendToGuests(packet []byte)
 }
 
-const (
-	// restingExchange is the time between two exchanges of membership of a resting node.
-	restingExchange = 30 * time.Minute
-	// askedFor is how long the pings to a node count as indirect after another member has asked for one.
-	askedFor = 5 * time.Second
-)
+// askedFor is how long the pings to a node count as indirect after another member has asked for one.
+const askedFor = 5 * time.Second
 
 // errNotDue refuses a periodic exchange. memberlist has no other way to leave out a member.
 var errNotDue = errors.New("no exchange with a node behind NAT is due")
 
-// standIn applies the first three rules for a transport.
+// standIn applies the first three rules for a transport. guests.go has the goroutines for the others.
 type standIn struct {
 	hubs Hubs // nil = no rule applies
 
-	mu        sync.Mutex
-	asked     map[string]time.Time // when another member last asked for a ping to a node
-	exchanged time.Time            // when this node last started a periodic exchange
+	mu    sync.Mutex
+	asked map[string]time.Time // when another member last asked for a ping to a node
 }
 
 // noteRequest records an incoming part that asks for an indirect ping.
@@ -85,18 +80,11 @@ func (s *standIn) skipsPing(now time.Time, node string) bool {
 }
 
 // skipsStream reports whether a stream is left out. A join has no name in its address, and is never left out.
-func (s *standIn) skipsStream(now time.Time, to memberlist.Address) bool {
+func (s *standIn) skipsStream(to memberlist.Address) bool {
 	if s.hubs == nil || to.Name == "" {
 		return false
 	}
-	resting := s.hubs.Resting()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if addr.IsPlaceholder(parse(to.Addr).Addr()) || resting && now.Sub(s.exchanged) < restingExchange {
-		return true
-	}
-	s.exchanged = now
-	return false
+	return addr.IsPlaceholder(parse(to.Addr).Addr()) || s.hubs.Resting()
 }
 
 func (s *standIn) allowance(node netip.Addr) time.Duration {
@@ -133,51 +121,4 @@ func (t *transport) divertPing(part []byte, to memberlist.Address) (bool, error)
 	t.count.bytesSent.Add(uint64(len(question)))
 	t.standIn.hubs.Probe(target, question, answer)
 	return true, nil
-}
-
-// announceToGuests is the goroutine "guests". Gossip misses a node now and then, and a passive one would not notice.
-func (g *Gossip) announceToGuests(ctx context.Context) {
-	var announced Digest
-	for pause := g.cfg.Timing.Probe; loop.Sleep(ctx, loop.UntilWhole(time.Now(), pause)); {
-		if len(g.cfg.Hubs.Guests()) == 0 {
-			pause = maintainEvery // a new guest probes for a minute
-			continue
-		}
-		pause = g.cfg.Timing.Probe
-		c := g.claim()
-		if c.digest == announced {
-			continue
-		}
-		sealed, err := g.keys.Load().sealPacket(g.cluster, c.append([]byte{partUser, messageAnnounce}))
-		if err != nil {
-			g.cfg.Log.Debug("gossip: cannot announce a change to the nodes behind NAT", "error", err)
-			continue
-		}
-		g.cfg.Hubs.SendToGuests(sealed)
-		announced = c.digest
-	}
-}
-
-// reviveGuests is the goroutine "revive". A passive node sends no probes, so it would not learn that it was declared dead.
-func (g *Gossip) reviveGuests(ctx context.Context) {
-	for loop.Sleep(ctx, loop.UntilWhole(time.Now(), maintainEvery)) {
-		gone := g.goneGuests()
-		rand.Shuffle(len(gone), func(i, j int) { gone[i], gone[j] = gone[j], gone[i] })
-		g.exchange(ctx, gone[:min(len(gone), joinsAtOnce)], slog.LevelDebug)
-	}
-}
-
-// goneGuests returns the addresses of the guests that are no members. The tunnel ignores the port.
-func (g *Gossip) goneGuests() []netip.AddrPort {
-	var out []netip.AddrPort
-	for _, guest := range slices.DeleteFunc(g.cfg.Hubs.Guests(), func(a netip.Addr) bool { return g.members.isPresent(idOf(a)) }) {
-		out = append(out, netip.AddrPortFrom(guest, g.cfg.Advertise.Port()))
-	}
-	return out
-}
-
-// idOf returns the ID that a placeholder contains.
-func idOf(placeholder netip.Addr) string {
-	a := placeholder.As16()
-	return fmt.Sprintf("%x", a[8:])
 }

@@ -274,6 +274,17 @@ func (m *members) isPresent(id string) bool {
 	return n != nil && in(n.state) == 1
 }
 
+// alive returns the address and the incarnation of a member that nobody suspects.
+func (m *members) alive(id string) (at netip.AddrPort, incarnation uint64, ok bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	n := m.nodes[id]
+	if n == nil || n.state != Alive {
+		return at, 0, false
+	}
+	return n.addr, n.incarnation, true
+}
+
 // counts returns how many are members, and how many of these are suspect.
 func (m *members) counts() (present, suspect int) {
 	m.mu.Lock()

@@ -68,14 +68,14 @@ func (g *Gossip) rejoin(ctx context.Context) {
 }
 
 // exchange runs a push/pull with the nodes at addrs, and logs a failure at a level. It returns early when ctx ends.
-func (g *Gossip) exchange(ctx context.Context, addrs []netip.AddrPort, failure slog.Level) {
-	if len(addrs) == 0 {
-		return
+func (g *Gossip) exchange(ctx context.Context, addrs []netip.AddrPort, failure slog.Level) (reachedAny bool) {
+	if len(addrs) == 0 || ctx.Err() != nil {
+		return false
 	}
-	done := make(chan struct{})
+	done := make(chan bool, 1)
 	g.joins.Go(func() {
-		defer close(done)
 		reached, err := g.Join(addrs)
+		defer func() { done <- reached > 0 }()
 		level, attrs := slog.LevelDebug, []slog.Attr{slog.Any("addresses", addrs), slog.Int("reached", reached)}
 		if err != nil {
 			level, attrs = failure, append(attrs, slog.Any("error", err))
@@ -85,9 +85,10 @@ func (g *Gossip) exchange(ctx context.Context, addrs []netip.AddrPort, failure s
 		}
 	})
 	select {
-	case <-done:
+	case reachedAny = <-done:
 	case <-ctx.Done():
 	}
+	return reachedAny
 }
 
 // managers remembers which managers were missing, to count heals.

@@ -218,10 +218,13 @@ func (t *transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, e
 
 // DialAddressTimeout implements memberlist.NodeAwareTransport.
 func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
-	if t.standIn.skipsStream(time.Now(), a) {
+	if t.standIn.skipsStream(a) {
 		return nil, errNotDue
 	}
-	allowance := t.standIn.allowance(parse(a.Addr).Addr())
+	var allowance time.Duration
+	if isExchange := timeout >= streamTimeout; isExchange { // the next probe waits for a ping over TCP
+		allowance = t.standIn.allowance(parse(a.Addr).Addr())
+	}
 	c, err := t.routes.dial(a, timeout+allowance, t.dial)
 	if err != nil {
 		return nil, err

@@ -172,12 +172,26 @@ func pingOf(part []byte, kind byte) (probe uint32, node string, ok bool) {
 
 // ackOf returns the part that acknowledges a probe. The payload has at most 255 bytes.
 func ackOf(probe uint32, payload []byte) []byte {
-	const mapOfTwo, shortString, uint32Follows, binaryFollows = 0x82, 0xa0, 0xce, 0xc4 // MessagePack
-	const payloadKey = "Payload"
-	ack := append([]byte{partAck, mapOfTwo, shortString | byte(len(sequenceKey))}, sequenceKey...)
+	ack := appendString([]byte{partAck, shortMap | 2}, sequenceKey)
 	ack = binary.BigEndian.AppendUint32(append(ack, uint32Follows), probe)
-	ack = append(append(ack, shortString|byte(len(payloadKey))), payloadKey...)
+	ack = appendString(ack, "Payload")
 	return append(append(ack, binaryFollows, byte(len(payload))), payload...)
+}
+
+// bytes encodes a notice that has a reporter.
+func (n notice) bytes() []byte {
+	b := appendString([]byte{n.part, shortMap | 3}, "Incarnation")
+	b = binary.BigEndian.AppendUint32(append(b, uint32Follows), uint32(n.incarnation))
+	b = appendString(appendString(b, "Node"), n.node)
+	return appendString(appendString(b, "From"), n.from)
+}
+
+// Type bytes of MessagePack. The short ones contain a length.
+const shortMap, shortString, uint32Follows, binaryFollows = 0x80, 0xa0, 0xce, 0xc4
+
+// appendString encodes a key or a node's ID, which have fewer than 32 bytes.
+func appendString(b []byte, s string) []byte {
+	return append(append(b, shortString|byte(len(s))), s...)
 }
 
 // reader decodes a subset of MessagePack (https://github.com/msgpack/msgpack/blob/master/spec.md): flat maps of numbers

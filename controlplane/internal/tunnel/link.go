@@ -20,12 +20,12 @@ type link struct {
 	since   time.Time
 	signals chan packet // nil if the hub runs release 0.6.0
 	used    loop.Signal // a stream waits for an answer
-	changed loop.Signal // late has changed
+	doubted loop.Signal // the link is no longer prompt
 
 	mu        sync.Mutex
 	roundTrip peak
 	pinged    time.Time // when the unanswered ping was sent; zero = none
-	late      bool      // that ping has been followed by too long a silence
+	recovered time.Time // when the link opened, or last answered an overdue ping
 }
 
 // linkStreams are the streams that last as long as a link. A hub of release 0.6.0 refuses all but packets.
@@ -53,7 +53,7 @@ func (t *Tunnel) greet(ctx context.Context, s *session, hub netip.Addr) (*link, 
 		return nil, streams, err
 	}
 	now := time.Now()
-	l := &link{session: s, hub: hub, since: now, used: loop.NewSignal(), changed: loop.NewSignal()}
+	l := &link{session: s, hub: hub, since: now, used: loop.NewSignal(), doubted: loop.NewSignal(), recovered: now}
 	l.roundTrip = peak{}.with(now, now.Sub(began))
 	if streams.signals != nil {
 		l.signals = make(chan packet, maxQueued)
@@ -94,7 +94,7 @@ func (t *Tunnel) keepAlive(ctx context.Context, l *link) {
 			promised = next
 		}
 		t.awaitPing(ctx, l, p)
-		if l.ping(p.patience()) != nil {
+		if l.ping(p) != nil {
 			return
 		}
 	}
@@ -125,8 +125,8 @@ func (t *Tunnel) awaitPing(ctx context.Context, l *link, p pace) {
 	}
 }
 
-// ping measures a round trip. It marks the link as late while nothing at all has arrived for longer than patience.
-func (l *link) ping(patience time.Duration) error {
+// ping measures a round trip. It notifies doubted while the answer is overdue.
+func (l *link) ping(p pace) error {
 	sent := time.Now()
 	l.mu.Lock()
 	l.pinged = sent
@@ -136,46 +136,70 @@ func (l *link) ping(patience time.Duration) error {
 		_, err := l.mux.Ping()
 		answered <- err
 	}()
-	for wait := patience; ; {
+	wasOverdue := false
+	for wait := p.usualWait(); ; {
 		select {
 		case err := <-answered:
-			l.mu.Lock()
-			l.pinged, l.roundTrip = time.Time{}, l.roundTrip.with(time.Now(), time.Since(sent))
-			l.mu.Unlock()
-			l.setLate(err != nil)
+			l.endPing(sent, wasOverdue)
 			return err
 		case <-time.After(wait):
-			left := patience - l.silence()
-			l.setLate(left <= 0)
+			left := p.usualWait() - l.silence()
+			if left <= 0 {
+				wasOverdue = true
+				l.doubted.Notify()
+			}
 			wait = max(left, inUseGap)
 		}
 	}
 }
 
-func (l *link) setLate(late bool) {
+func (l *link) endPing(sent time.Time, wasOverdue bool) {
+	now := time.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.late != late {
-		l.late = late
-		l.changed.Notify()
+	l.pinged, l.roundTrip = time.Time{}, l.roundTrip.with(now, now.Sub(sent))
+	if wasOverdue {
+		l.recovered = now
 	}
 }
 
-// works reports whether a link, which may be nil, is open and answers in time.
-func (l *link) works() bool {
+// waiting returns how long a ping has been unanswered while nothing else has arrived, and a pace with the round trip.
+func (l *link) waiting() (time.Duration, pace) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	p := pace{roundTrip: l.roundTrip.value}
+	if l.pinged.IsZero() {
+		return 0, p
+	}
+	return min(time.Since(l.pinged), l.silence()), p
+}
+
+// prompt reports whether a link, which may be nil, is open and answers as fast as its line explains.
+func (l *link) prompt() bool {
 	if l == nil || l.mux.IsClosed() {
 		return false
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return !l.late
+	waited, p := l.waiting()
+	return waited < p.usualWait()
+}
+
+// works reports whether a link is open, and its answer may still be on the way.
+func (l *link) works() bool {
+	waited, p := l.waiting()
+	return !l.mux.IsClosed() && waited < p.patience()
+}
+
+// heardSince reports whether a link, which may be nil, is open and has received data after a time.
+func (l *link) heardSince(t time.Time) bool {
+	return l != nil && !l.mux.IsClosed() && l.silence() < time.Since(t)
 }
 
 // delay returns the longest recent round trip. A ping that is still under way counts, unless the link seems to be dead.
 func (l *link) delay() time.Duration {
+	seemsDead := !l.works()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.pinged.IsZero() || l.late {
+	if l.pinged.IsZero() || seemsDead {
 		return l.roundTrip.value
 	}
 	return max(l.roundTrip.value, min(time.Since(l.pinged), maxRoundTrip))

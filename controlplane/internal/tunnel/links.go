@@ -86,9 +86,9 @@ func (t *Tunnel) keepLink(ctx context.Context, hub string) {
 			}
 			current = fresh
 		}
-		for current.works() && ctx.Err() == nil {
+		for current.prompt() && ctx.Err() == nil {
 			select {
-			case <-current.changed:
+			case <-current.doubted:
 			case <-current.mux.CloseChan():
 			case <-ctx.Done():
 			}
@@ -112,14 +112,15 @@ func (t *Tunnel) restAfterFailure(ctx context.Context) {
 
 // replace opens a link to a hub. It returns none if old, which may be nil, has recovered meanwhile.
 func (t *Tunnel) replace(ctx context.Context, hub string, old *link) (*link, linkStreams, error) {
-	if old.works() {
+	if old.prompt() {
 		return nil, linkStreams{}, nil
 	}
+	began := time.Now()
 	s, err := t.connect(ctx, hub)
 	if err != nil {
 		return nil, linkStreams{}, err
 	}
-	if old.works() {
+	if old.heardSince(began) {
 		s.close()
 		return nil, linkStreams{}, nil
 	}

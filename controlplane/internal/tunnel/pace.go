@@ -61,7 +61,10 @@ func (p pace) gap() time.Duration {
 	return inUseGap
 }
 
-// patience is the silence after a ping that makes the node dial a replacement.
+// usualWait is the silence after a ping that makes the node dial a replacement. A needless one costs only its handshake.
+func (p pace) usualWait() time.Duration { return minPatience + p.roundTrip }
+
+// patience is the silence after a ping from which a session counts as dead.
 func (p pace) patience() time.Duration { return minPatience + roundTrips*p.roundTrip }
 
 // promise returns what the hub may expect. The values are rounded, so that jitter causes no messages.

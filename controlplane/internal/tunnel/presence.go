@@ -46,11 +46,15 @@ func (t *Tunnel) forwardProbe(from *guest, to netip.Addr, p probe) {
 
 func (t *Tunnel) vouchesFor(node netip.Addr) bool {
 	g := t.guest(node)
-	if g == nil {
-		return false
-	}
-	p := g.promised()
-	return p.behindNAT && g.silence() < p.silence
+	return g.keepsPromise() && g.promised().behindNAT
+}
+
+// keepsPromise reports whether a guest, which may be nil, is heard as often as it has announced.
+func (g *guest) keepsPromise() bool { return g != nil && g.silence() < g.promised().silence }
+
+// Heard returns the placeholders of all nodes that this hub hears from as promised, also of those that are not behind NAT.
+func (t *Tunnel) Heard() []netip.Addr {
+	return slices.DeleteFunc(t.guestNodes(), func(node netip.Addr) bool { return !t.guest(node).keepsPromise() })
 }
 
 // Guests returns the placeholders of the nodes for which this hub answers probes.
@@ -95,13 +99,32 @@ func (t *Tunnel) Resting() bool {
 	return resting
 }
 
-// Passive reports whether this node leaves the probing of other nodes to the rest of the cluster. That holds while it rests, and while its
-// line is so slow that it would suspect them all. A hub is never passive, so some nodes always probe.
+// Doubtful reports whether no hub answers within the usual time. On a slow line that is long before Connected says no, so it may only
+// start what is cheap and ends nothing.
+func (t *Tunnel) Doubtful() bool { return !slices.ContainsFunc(t.allLinks(), (*link).prompt) }
+
+// Reconnected returns when this node last got a hub's answer after a time without one. It returns the zero Time unless the node is behind
+// NAT and a hub answers.
+func (t *Tunnel) Reconnected() time.Time {
+	var oldest time.Time
+	if !t.behindNAT.Load() {
+		return oldest
+	}
+	for _, l := range t.allLinks() {
+		l.mu.Lock()
+		recovered := l.recovered
+		l.mu.Unlock()
+		if l.prompt() && (oldest.IsZero() || recovered.Before(oldest)) {
+			oldest = recovered
+		}
+	}
+	return oldest
+}
+
+// Passive reports whether this node leaves the probing of other nodes to the rest of the cluster. That holds for a node behind NAT while it
+// rests, and while its line is so slow that it would suspect them all.
 func (t *Tunnel) Passive() bool {
-	t.mu.Lock()
-	isHub := slices.Contains(t.hubs, t.cfg.Self)
-	t.mu.Unlock()
-	if isHub {
+	if !t.behindNAT.Load() {
 		return false
 	}
 	return t.Resting() || t.Connected() && t.ownDelay() > slowRoundTrip

@@ -35,9 +35,12 @@ func TestAHubAnswersForANodeBehindNAT(t *testing.T) {
 	}
 	b.SetHubs(c.hubs, false)
 	c.until("the hub to pass on probes for an ordinary node", func() bool { return !probes(t, a, b) })
+	if heard := hubs[0].Heard(); len(heard) != 2 {
+		t.Errorf("the hub hears %v, want both nodes", heard)
+	}
 
 	c.network.Partition(map[netip.Addr]int{address(10): 1})
-	c.until("the hub to give up a silent node", func() bool { return len(hubs[0].Guests()) == 0 })
+	c.until("the hub to give up a silent node", func() bool { return len(hubs[0].Guests()) == 0 && len(hubs[0].Heard()) == 1 })
 }
 
 func TestOnlyAnIdleNodeWithAHubRests(t *testing.T) {
@@ -55,6 +58,21 @@ func TestOnlyAnIdleNodeWithAHubRests(t *testing.T) {
 	a.inUse.Store(false)
 	hubs[0].stop()
 	c.until("the node to look for a hub", func() bool { return !a.Resting() && !a.Passive() })
+}
+
+func TestOnlyANodeBehindNATIsPassiveOnASlowLine(t *testing.T) {
+	c, _ := newCluster(t, 1)
+	a := c.start(10)
+	c.until("the session", a.Connected)
+	l := a.allLinks()[0]
+	l.endPing(time.Now().Add(-5*time.Second), true)
+	if !a.Passive() || !a.Reconnected().After(l.since) {
+		t.Errorf("after a late answer: passive = %v, reconnected at %v", a.Passive(), a.Reconnected())
+	}
+	a.behindNAT.Store(false)
+	if a.Passive() || !a.Reconnected().IsZero() {
+		t.Error("an ordinary node relies on its hub")
+	}
 }
 
 func TestPace(t *testing.T) {

@@ -21,6 +21,7 @@ const (
 	// maxStreams limits the streams that one session has opened.
 	maxStreams = 256
 	// window is what a stream may have in flight, in bytes. Datagrams reach about 100 Mbit/s with it at a round trip of 50 ms.
+	// yamux has one size for all streams, so a session whose readers all stall buffers up to maxStreams times as much.
 	window = 1 << 20
 	// maxUnsent limits what waits in the kernel, in bytes. A ping or a call queues behind that, and behind one write of each other stream.
 	maxUnsent = 32 << 10
