@@ -111,8 +111,8 @@ func (v *VTEP) WatchPeers(peers []netip.Addr, changed func()) {
 // unknown, and InUse returns true.
 func (v *VTEP) InUse() bool { return v.peers.Prober == nil || v.peers.Prober.InUse() }
 
-// Liveness returns what path probes say about a watched peer, and the address that datagrams go to, unless that is a relay's or a NAT
-// router's. The address is invalid for a peer that is in no network. Without probes, no peer has ever answered.
+// Liveness returns what path probes say about a watched peer, and the address that datagrams go to, unless the path passes a relay, a NAT
+// router or a TLS connection. The address is invalid for a peer that is in no network. Without probes, no peer has ever answered.
 func (v *VTEP) Liveness(peer netip.Addr) (pathmtu.Liveness, netip.Addr) {
 	var remote netip.Addr
 	if id, known := v.peers.ID(peer); known {

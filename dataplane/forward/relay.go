@@ -2,6 +2,7 @@ package forward
 
 import (
 	"net/netip"
+	"time"
 
 	"github.com/overlayd/overlayd/dataplane/fdb"
 	"github.com/overlayd/overlayd/dataplane/header"
@@ -100,6 +101,9 @@ func (in *Ingress) toRelay(b []byte) {
 	s := Send{VTEP: to, Bucket: int(in.outer.Port()), TOS: tos, Size: len(b), PerDatagram: 1, Frames: 1, Bytes: len(b), Relayed: true}
 	// Probes go alone. One that is too long for the next hop must not take other datagrams with it.
 	s.closed = carriesProbe(b)
+	if s.closed {
+		in.view.vteps[in.vtep].share(in.opt.Worker).probedThrough.Store(in.now)
+	}
 	in.RelayPieces = append(in.RelayPieces, b)
 	if n := len(in.Relays); n > 0 && !s.closed && in.Relays[n-1].join(&s, in.opt.MaxSegments, 0) {
 		in.Relays[n-1].End++
@@ -112,6 +116,18 @@ func (in *Ingress) toRelay(b []byte) {
 // carriesProbe reports whether a path probe follows the header.Relay of b.
 func carriesProbe(b []byte) bool {
 	return probe.Is(b[header.RelayLen:]) || probe.IsFrame(b[header.RelayLen:])
+}
+
+// usesRelay reports whether the frames that this host relays to v count as unicast. An encrypted frame hides its address. But only unicast
+// makes the two ends probe their path, and those probes pass this host too.
+func (v VTEP) usesRelay(now int64) bool {
+	const lasts = 15 * time.Second // exceeds the time in which a failed hop is replaced
+	for i := range v.shares {
+		if at := v.shares[i].probedThrough.Load(); at != 0 && now-at < int64(lasts) {
+			return true
+		}
+	}
+	return false
 }
 
 // dropRelayed counts a relayed frame. A probe is none: its sender tries paths and sizes that may fail, and reports the result.
@@ -128,7 +144,9 @@ func (in *Ingress) ReportRelayed(s *Send, datagrams int, outcome DropReason) {
 		return
 	}
 	to := &in.view.vteps[s.VTEP]
-	to.share(in.opt.Worker).unicast.Add(uint64(datagrams)) // so the next hop is probed as a path in use
+	if to.usesRelay(in.now) {
+		to.share(in.opt.Worker).unicast.Add(uint64(datagrams)) // so the next hop is probed as a path in use
+	}
 	if outcome == NotDropped {
 		in.tables.relayed.Add(datagrams, s.Bytes*datagrams/s.Frames)
 		return

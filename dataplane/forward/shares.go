@@ -35,7 +35,8 @@ type vtepShare struct {
 	unicast   atomic.Uint64 // frames for a station behind the VTEP
 	awaitsKey atomic.Bool
 
-	heardUnicast atomic.Int64
+	heardUnicast  atomic.Int64
+	probedThrough atomic.Int64 // when this host last relayed a probe or an acknowledgement from the VTEP
 }
 
 // Totals is the traffic of a network, as Counters.Totals has read it.

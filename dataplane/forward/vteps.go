@@ -32,7 +32,7 @@ type VTEPAddress struct {
 	// AcceptPorts lists the outer sources of a VTEP behind NAT. Other hosts share these addresses, so the port has to match too. It
 	// must not be modified.
 	AcceptPorts []netip.AddrPort
-	Shared      bool // Addr is that of a NAT router or a relay, so it does not identify the VTEP
+	Shared      bool // the path passes a NAT router, a relay or a TLS connection, so Addr does not identify the VTEP
 	Relayed     bool // datagrams go through a relay; Path excludes the header.Relay
 	Splits      bool // the sender splits datagrams that exceed Path; see Network.splitRoom
 	Node        bool // the VTEP is a node of this host's cluster
