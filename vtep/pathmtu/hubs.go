@@ -65,9 +65,11 @@ func (s *hubSet) promptRelays(now time.Time, p *peer) {
 	}
 	s.relaysPrompted = now
 	for _, relay := range s.relays {
-		if c := relay.chosen; relay != p && c != nil && c.search != nil {
-			c.search.Prompt(now)
-			relay.wake()
+		for _, c := range []*candidate{relay.chosen, relay.connection()} {
+			if relay != p && c != nil && c.search != nil {
+				c.search.Prompt(now)
+				relay.wake()
+			}
 		}
 	}
 }

@@ -103,7 +103,7 @@ func (e *engine) quietPaceOf(now time.Time, c *candidate) quietPace {
 	}
 	q := quietPace{retry: max(quietRare, stretch*idleOther)}
 	switch {
-	case c.origin == OriginTLS && c == p.chosen:
+	case c.origin == OriginTLS && (c == p.chosen || p.lacksPath()):
 		return c.tlsPace(now, stretch)
 	case c.directUDP() && e.needsMapping(c):
 		q.small = e.keepaliveInterval(now, p)
@@ -117,11 +117,13 @@ func (e *engine) quietPaceOf(now time.Time, c *candidate) quietPace {
 	return q
 }
 
+func (p *peer) lacksPath() bool { return p.chosen == nil || !p.chosen.usable() }
+
 // needsMapping reports whether a direct candidate gets keepalives. The one in use does, and so do all while a path is missing: any path to
 // the peer, or the direct one to a hub.
 func (e *engine) needsMapping(c *candidate) bool {
 	p := c.peer
-	return c == p.chosen || p.chosen == nil || !p.chosen.usable() || e.hubs.has(p) && p.directUDP() == nil
+	return c == p.chosen || p.lacksPath() || e.hubs.has(p) && p.directUDP() == nil
 }
 
 // keepaliveInterval returns how long after the last exchange with a quiet peer this host probes it. The budget of a large cluster lets

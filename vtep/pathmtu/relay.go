@@ -12,7 +12,7 @@ import (
 )
 
 // A node that has no direct path gets one more candidate for each relay. Its first hop is this host's direct path to the relay. It is
-// probed from end to end like any other, and ranks last.
+// probed from end to end like any other, and ranks behind the direct ones over UDP.
 
 // detoursLinger is how long the candidates for relays and TLS stay after the direct path works. A lossy path would otherwise start their
 // search again and again.

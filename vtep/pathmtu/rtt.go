@@ -57,13 +57,14 @@ func (r *rtt) grace() time.Duration {
 	return min(max(minGrace, r.smoothed/4, r.variation, 2*r.gap), maxGrace)
 }
 
-// timeout returns how long to wait for the first acknowledgement of a round. The average lags behind a queue that fills, so the
-// latest sample counts too.
+// timeout returns how long to wait for the first acknowledgement of a round. Only the latest sample raises it above the usual limit.
+// The average lags behind a queue that fills, and remembers a peer's stall for minutes.
 func (r *rtt) timeout() time.Duration {
 	if r.smoothed == 0 {
 		return usualTimeout
 	}
-	return min(max(minTimeout, min(4*r.smoothed, usualTimeout), r.smoothed+r.grace(), 2*r.latest), maxTimeout)
+	byAverage := min(max(4*r.smoothed, r.smoothed+r.grace()), usualTimeout)
+	return min(max(minTimeout, byAverage, 2*r.latest), maxTimeout)
 }
 
 // congested reports whether the probes wait in a deep queue.

@@ -134,3 +134,15 @@ func TestCongestedPathStillShrinks(t *testing.T) {
 		t.Errorf("%+v", x.told[addrB])
 	}
 }
+
+func TestAStallIsSoonForgotten(t *testing.T) {
+	var r rtt
+	r.sample(time.Millisecond)
+	for waited := 10 * time.Second; waited > 0; waited -= time.Second { // the peer answers its queued probes in order
+		r.sample(waited)
+	}
+	r.sample(time.Millisecond)
+	if got := r.timeout(); got > usualTimeout {
+		t.Errorf("the timeout is still %v", got)
+	}
+}

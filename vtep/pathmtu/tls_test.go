@@ -167,6 +167,20 @@ func TestIdleNodeTakesTLSAndReturns(t *testing.T) {
 	}
 }
 
+func TestIdleNodeReturnsOnALineWithoutUDP(t *testing.T) {
+	for outage := 20 * time.Minute; outage < 30*time.Minute; outage += 3 * time.Minute {
+		w := newInternet(t, 1)
+		hub, n := w.relay(), w.add(keepsPorts)
+		w.start(hub)
+		w.run(10 * time.Minute)
+		n.site.noUDP, n.noTLS = true, true
+		w.run(outage)
+		n.noTLS = false
+		w.run(time.Minute)
+		wantPath(t, n, hub, false, [2]bool{true, true})
+	}
+}
+
 func TestNoTLSPath(t *testing.T) {
 	for name, prepare := range map[string]func(hub, n *node){
 		"the hub has an older release":        func(hub, _ *node) { hub.noTLS = true },
