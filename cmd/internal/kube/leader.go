@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"connectrpc.com/connect"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/overlayd/overlayd/cmd/internal/cni/cniconf"
@@ -161,6 +162,16 @@ func (l *leader) applySettings(ctx context.Context, old, r *record, nodes []*cor
 	if r.Shared {
 		return refuse("a change rebuilds the cluster, which has hosts or networks outside Kubernetes",
 			"remove those with `overlayctl node rm` and `overlayctl network rm`, or restore the variables of the DaemonSet")
+	}
+	if !want.Encrypted {
+		res, err := l.daemon.GetSettings(ctx, &overlaydv1.GetSettingsRequest{})
+		if err != nil && connect.CodeOf(err) != connect.CodeUnimplemented {
+			return daemonProblem("read the cluster's settings", err)
+		}
+		if res.GetSettings().GetEncryptNetworks() {
+			return refuse("the cluster encrypts every new network",
+				"set OVERLAYD_ENCRYPT=true in the DaemonSet, or run `overlayctl cluster update --encrypt-networks=false`")
+		}
 	}
 	for _, n := range nodes {
 		its := n.Annotations[settingsAnnotation]
