@@ -119,10 +119,14 @@ func (c *joinCall) undo(key *identity.Key, req *peerv1.JoinRequest, failure erro
 	}
 	c.prefer(c.inDoubt)
 	if err := c.removeIfAdded(key, req); err != nil {
-		return fmt.Errorf("%w; if `overlayctl node ls` on a manager lists %s, remove it there with `overlayctl node rm --force`",
-			failure, req.Node.Name)
+		return mayRemain(failure, req.Node.Id)
 	}
 	return failure
+}
+
+// mayRemain adds advice to the failure of a join that could not be undone. It gives the ID, because another node may have the name.
+func mayRemain(failure error, id string) error {
+	return fmt.Errorf("%w; the managers may still list this host: remove it there with `overlayctl node rm --force %s`", failure, id)
 }
 
 func (c *joinCall) removeIfAdded(key *identity.Key, req *peerv1.JoinRequest) error {

@@ -188,7 +188,7 @@ func (n *Node) Join(ctx context.Context, token string, remotes []string, o Optio
 	}
 	creds, err := issuedCredentials(key, l.NodeID, res)
 	if err != nil {
-		return nil, err
+		return nil, mayRemain(err, l.NodeID)
 	}
 	l.ClusterID, l.GossipKeys, l.Managers = creds.ClusterID(), res.GossipKeys, peer.ManagersFromWire(res.Managers)
 	l.Joined, l.EarlyNetworks, l.BehindNAT = res.Node.GetIndex(), res.EarlyNetworks, res.Node.GetBehindNat()
@@ -223,11 +223,13 @@ func (n *Node) startJoined(ctx context.Context, call *joinCall, l *local, creds 
 		err = n.start(ctx, m)
 	}
 	if err != nil {
+		failure := fmt.Errorf("join the cluster: %w", err)
 		if err := call.withdraw(creds); err != nil {
 			n.log.Warn("the join failed, and the managers still list this node: run `overlayctl node rm --force` on a manager",
 				"error", err)
+			return mayRemain(failure, l.NodeID)
 		}
-		return fmt.Errorf("join the cluster: %w", err)
+		return failure
 	}
 	if m.await(ctx, l.Joined) { // the operator's next command on this node sees the cluster
 		m.awaitHub(ctx)
@@ -287,6 +289,9 @@ func (m *member) rejoin(ctx context.Context, t identity.Token, remotes []string,
 	m.file.set(func(l *local) {
 		l.Joined = res.Node.GetIndex()
 		l.keepRemotes(remotes)
+		if len(o.Choice.Stated) > 0 {
+			l.Choice = o.Choice
+		}
 	})
 	if err := m.creds.useKeys(res.GossipKeys, res.Managers); err != nil {
 		return nil, err

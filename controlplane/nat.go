@@ -41,6 +41,8 @@ const (
 type Reach struct {
 	Callable Callable
 	Source   netip.Addr // from which a manager sees the node call; invalid = unknown
+	// OldManager says that a manager runs release 0.6.0 or earlier. At a join, that one tests only a host whose address is translated.
+	OldManager bool
 }
 
 func serveSource(w http.ResponseWriter, r *http.Request) {
@@ -127,6 +129,7 @@ func (n *Node) TestReach(ctx context.Context) Reach {
 	if slices.ContainsFunc(results, func(r Reach) bool { return r.Callable != results[0].Callable }) {
 		return Reach{Source: results[0].Source}
 	}
+	results[0].OldManager = slices.ContainsFunc(results, func(r Reach) bool { return r.OldManager })
 	return results[0]
 }
 
@@ -141,7 +144,7 @@ func (m *member) testReach(ctx context.Context, x peer.Manager) (r Reach, err er
 		return r, err
 	}
 	reached, err := peer.Get[bool](ctx, to, callBackPath)
-	r.Callable = CallableNo
+	r.Callable, r.OldManager = CallableNo, true
 	if reached {
 		r.Callable = CallableYes
 	}

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
@@ -19,6 +20,9 @@ import (
 // callTimeout limits a unary call to a Cluster. It is shorter than writeTimeout, so that the caller receives the
 // timeout error.
 const callTimeout = 50 * time.Second
+
+// undoTimeout is the time in which a Cluster takes back a join that has run out of time.
+const undoTimeout = 20 * time.Second
 
 // clusterService implements overlayd.v1.ClusterService. It validates requests and converts errors to the documented
 // form.
@@ -119,7 +123,19 @@ func (s clusterService) Init(ctx context.Context, req *overlaydv1.InitRequest) (
 }
 
 func (s clusterService) Join(ctx context.Context, req *overlaydv1.JoinRequest) (*overlaydv1.JoinResponse, error) {
-	return call(ctx, s, "Join", req, checkJoin, s.cluster.Join)
+	if err := checkJoin(req); err != nil {
+		return nil, err
+	}
+	wait := time.Duration(req.WaitMs) * time.Millisecond
+	if rc, ok := ctx.Value(controllerKey{}).(*http.ResponseController); ok {
+		if err := rc.SetWriteDeadline(time.Now().Add(writeTimeout + wait + undoTimeout)); err != nil {
+			return nil, fmt.Errorf("set the write deadline: %w", err)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout+wait)
+	defer cancel()
+	res, err := s.cluster.Join(ctx, req)
+	return outcome(ctx, s, "Join", res, err)
 }
 
 func (s clusterService) Leave(ctx context.Context, req *overlaydv1.LeaveRequest) (*overlaydv1.LeaveResponse, error) {

@@ -80,8 +80,8 @@ func (m *Manager) supportsNAT(ctx context.Context, s *Server) bool {
 	})
 }
 
-// callsBack reports whether this manager reaches a joining host, at its source or at an advertised address. The nonce tells the host
-// from another one that has the same private address, or to which the router forwards the port.
+// callsBack reports whether this manager reaches a joining host, at its source or at an advertised address. Unless the address is both,
+// the nonce tells the host from another one that has the same private address, or to which the router forwards the port.
 func (m *Manager) callsBack(ctx context.Context, req *peerv1.JoinRequest, source netip.Addr, limit time.Duration) bool {
 	asked := askedAddresses(req.Node)
 	advertisesSource := slices.Contains(asked, source)

@@ -31,6 +31,7 @@ type facts struct {
 	hasHubs    bool
 	oldVersion bool // the cluster version lacks the mark
 	directPath bool // a manager answers its path probes without a hub
+	noProbes   bool // path probes are off, so directPath is unknown
 	untested   bool // no test has succeeded since the daemon started, or since the operator asked for the mark
 	record     record
 	tests      streak
@@ -68,7 +69,8 @@ func decide(f facts) action {
 	}
 	// Without hubs a firewall may be intended. The tests then only keep this node from holding the cluster version back for others.
 	mayNeedMark := f.hasHubs && !f.directPath && !f.relays
-	mayHoldBack := f.oldVersion && (!f.directPath || f.untested)
+	lostPath := !f.directPath && !f.noProbes
+	mayHoldBack := f.oldVersion && (lostPath || f.untested)
 	if !mayNeedMark && !mayHoldBack {
 		return rest
 	}

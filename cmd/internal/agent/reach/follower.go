@@ -104,7 +104,8 @@ func (f *Follower) next() action {
 	return decide(facts{
 		now: time.Now(), marked: self.BehindNat, relays: self.Relay == statev1.Relay_RELAY_ON,
 		hasHubs: len(hubs) > 0, oldVersion: t.Rules() < state.NATVersion,
-		directPath: !self.BehindNat && f.hasDirectPath(), untested: !f.called.Load(), record: r, tests: f.tests,
+		directPath: !self.BehindNat && f.hasDirectPath(), noProbes: !f.cfg.Probes,
+		untested: !f.called.Load(), record: r, tests: f.tests,
 	})
 }
 

@@ -122,7 +122,8 @@ func (s *Service) classify(ctx context.Context, self *overlaydv1.Node, isNew boo
 	if r.Callable != controlplane.CallableNo {
 		return ""
 	}
-	if isNew && self.Role == api.RoleWorker && s.reach() != nil && s.reach().MarkNewWorker(ctx) {
+	unclassified := isNew && self.Role == api.RoleWorker && r.OldManager // a newer manager has had a reason to leave it unmarked
+	if unclassified && s.reach() != nil && s.reach().MarkNewWorker(ctx) {
 		self.BehindNat = true
 		return ""
 	}

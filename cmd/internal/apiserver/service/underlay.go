@@ -85,7 +85,11 @@ func (s *Service) placeAddresses(req uplink.Request) (p placement, err error) {
 
 // candidates returns the addresses that the host's routes suggest for a request, or nil.
 func (s *Service) candidates(req uplink.Request) []netip.Addr {
-	addresses, _, _ := advertise.Candidates(s.host, req.Advertise, req.Remotes) // place reports the error
+	withoutNames := slices.DeleteFunc(slices.Clone(req.Advertise), func(text string) bool {
+		_, err := netip.ParseAddr(text)
+		return err != nil
+	})
+	addresses, _, _ := advertise.Candidates(s.host, withoutNames, req.Remotes) // place reports the error
 	return addresses
 }
 
