@@ -40,7 +40,7 @@ func TestJoinTestsReachability(t *testing.T) {
 		t.Fatalf("a filter gives the node %v", home.record())
 	}
 	reachEachOther(m, open, home)
-	if got, want := home.TestReach(home.ctx()), (Reach{CallableNo, home.addr}); got != want {
+	if got, want := home.TestReach(home.ctx()), (Reach{Callable: CallableNo, Source: home.addr}); got != want {
 		t.Errorf("a hub hides the filter: %v", got)
 	}
 	second.join("second", tokens.Manager, m)

@@ -73,6 +73,16 @@ func (s slow) GetNode(ctx context.Context, _ *overlaydv1.GetNodeRequest) (*overl
 	}
 }
 
+// Join takes all the time that the request allows for a path.
+func (slow) Join(ctx context.Context, req *overlaydv1.JoinRequest) (*overlaydv1.JoinResponse, error) {
+	select {
+	case <-time.After(time.Duration(req.WaitMs) * time.Millisecond):
+		return &overlaydv1.JoinResponse{}, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
 func (s slow) Backup(_ context.Context, w io.Writer) error {
 	for range s.backup {
 		if _, err := w.Write(make([]byte, MaxChunk)); err != nil {
@@ -220,6 +230,15 @@ func TestSlowAnswers(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestJoinMayWaitLongerThanACall(t *testing.T) {
+	virtually(t, func() Cluster { return slow{} }, func(t *testing.T, _ *pipes, c overlaydv1connect.ClusterServiceClient) {
+		req := &overlaydv1.JoinRequest{Token: tokenStart + "x", Remotes: []string{"192.0.2.1:7789"}, WaitMs: uint32(10 * callTimeout.Milliseconds())}
+		if _, err := c.Join(t.Context(), req); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // TestSlowReader reads a backup slowly and then stops reading.

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/fdb"
@@ -142,6 +143,27 @@ func TestRelayForwardsOnlyBetweenNodes(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A relay cannot read an encrypted frame. It takes the frames for unicast while their destination probes through it.
+func TestRelayedBroadcastLeavesItsReceiverIdle(t *testing.T) {
+	w := newCluster(t)
+	w.tables.SetRelaying(true)
+	relay := func(at time.Duration, r Received) {
+		w.ingress.Process([]Received{r}, int64(at))
+		w.ingress.ReportRelayed(&w.ingress.Relays[0], 1, NotDropped)
+	}
+	wantUnicast := func(at time.Duration, want uint64) {
+		t.Helper()
+		relay(at, from(homeAt, toRelay(peerB, aDatagram)))
+		if got := w.ingress.view.vteps[w.id(t, peerB)].Unicast(); got != want {
+			t.Errorf("at %v, %d frames count as unicast, want %d", at, got, want)
+		}
+	}
+	wantUnicast(time.Second, 0)
+	relay(2*time.Second, train(peerB, toRelay(home, probeDatagram(72))))
+	wantUnicast(3*time.Second, 1)
+	wantUnicast(time.Minute, 1)
 }
 
 // pieces splits a datagram as a sender does.

@@ -39,8 +39,9 @@ func newCluster(t *testing.T, plans []sitePlan, managers int) *cluster {
 	if first.router == forwarding {
 		advertise = "--advertise " + first.dnsName()
 	}
-	first.Sh(`overlayctl init %s
-		overlayctl network create blue --subnet 10.42.0.0/24 --encrypted
+	first.Sh(`overlayctl init --encrypt-networks %s
+		overlayctl network create blue --subnet 10.42.0.0/24
+		overlayctl network inspect blue | grep 'encrypted *yes'
 		for role in manager worker; do overlayctl token show $role --quiet >$role.token; done`, advertise)
 	for i, s := range c.sites {
 		switch {

@@ -46,6 +46,10 @@ func TestReachability(t *testing.T) {
 	first.Sh("cd %s; %s --wait & until overlayctl node ls; do sleep 0.1; done; kill $!; wait $! || true", dir, join)
 	manager.Until("! overlayctl node ls | grep %s", first.Name)
 	first.Until("! overlayctl node ls")
+	if out, err := first.try(join); err != nil || !strings.Contains(out, "no node has answered the path probes") {
+		t.Errorf("the same join without --wait: %v, %s", err, out)
+	}
+	first.Sh("overlayctl leave")
 	first.Sh(admitAll)
 	for _, h := range []host{first, second} {
 		if out := h.run(join + " --wait"); warning.MatchString(out) || strings.Contains(out, "NAT") {

@@ -3,6 +3,7 @@
 package swarm
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/overlayd/overlayd/bench/internal/rig"
@@ -34,4 +35,9 @@ func TestSwarmBehindNAT(t *testing.T) {
 		_, err := rig.Try("timeout 5 busybox wget -qO /dev/null http://" + h1.address() + ":8080/busybox")
 		return err
 	})
+
+	if out := h2.Sh("%s 2>&1", s.setup); !strings.Contains(out, "--encrypt-networks") {
+		t.Errorf("setup does not warn of clear text: %s", out)
+	}
+	h2.Until("overlayctl doctor | tr -s '\\n ' ' ' | grep 'swarm-ingress have members on both sides of the public internet'")
 }

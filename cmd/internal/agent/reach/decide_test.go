@@ -39,6 +39,7 @@ func TestDecide(t *testing.T) {
 		"the managers must not forget it":      {facts{oldVersion: true, tests: tested(reportEvery, no, no)}, test},
 		"only the control port may be closed":  {facts{oldVersion: true, directPath: true, untested: true}, test},
 		"it is open":                           {facts{oldVersion: true, directPath: true}, rest},
+		"without probes, one test is enough":   {facts{oldVersion: true, noProbes: true}, rest},
 		"the operator's mark":                  {facts{marked: true, tests: tested(0, yes, yes)}, rest},
 		"its own mark":                         {facts{marked: true, record: record{Cause: causeLater, Time: now}}, rest},
 		"a firewall is opened after the join":  {facts{marked: true, record: joined(time.Minute, false), tests: tested(0, yes, yes)}, unmark},
