@@ -72,8 +72,8 @@ func (m *member) serveAsHub(ctx context.Context, listener net.Listener) {
 	}
 }
 
-// Allowance returns what the slowest line adds to a call between this node and another. It follows the round trips of the connections to the
-// hubs, and is 0 in a cluster without hubs. A caller with a deadline of its own adds it.
+// Allowance returns what the slowest line adds to a call between this node and another. It follows the round trips of the connections to
+// the hubs, and is 0 in a cluster without hubs. A caller with a deadline of its own adds it.
 func (n *Node) Allowance() time.Duration {
 	m := n.member.Load()
 	if m == nil {

@@ -16,7 +16,8 @@ const (
 	encryptNetworksHelp = "encrypt every new network of the cluster, also those that Docker creates"
 )
 
-var errNoSettings = errors.New("the daemon runs an older release that lacks --" + encryptNetworksFlag + ": upgrade overlayd, and restart it")
+var errNoSettings = errors.New("the daemon runs an older release that lacks --" + encryptNetworksFlag +
+	": upgrade overlayd, and restart it")
 
 // lacksSettings reports whether an error says that the daemon has no SettingsService.
 func lacksSettings(err error) bool {

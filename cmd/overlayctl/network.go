@@ -47,7 +47,9 @@ every new network is encrypted, and --encrypted=false is refused.`,
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req.Name = args[0]
-			create := func(c *api.Client, ctx context.Context, req *overlaydv1.CreateNetworkRequest) (*overlaydv1.CreateNetworkResponse, error) {
+			create := func(
+				c *api.Client, ctx context.Context, req *overlaydv1.CreateNetworkRequest,
+			) (*overlaydv1.CreateNetworkResponse, error) {
 				if cmd.Flags().Changed("encrypted") && !req.Encrypted {
 					if err := checkUnencrypted(ctx, c); err != nil {
 						return nil, err

@@ -12,7 +12,8 @@ import (
 	"github.com/overlayd/overlayd/dataplane/addr"
 )
 
-// A member behind NAT may pay for each byte, and may sit behind a queue of seconds. Its hubs hear its pings anyway, so they stand in for it:
+// A member behind NAT may pay for each byte, and may sit behind a queue of seconds. Its hubs hear its pings anyway, so they stand in
+// for it:
 //
 //   - A hub answers the probes for that member while it hears from it.
 //   - A passive member acknowledges its own probes. It learns of failures from the others.

@@ -305,7 +305,8 @@ func (s *Server) allowed(id string, c *statev1.Command) error {
 		return own(k.RemoveNode.GetId())
 	case *statev1.Command_UpdateNode:
 		u := k.UpdateNode
-		onlyReach := u != nil && proto.Equal(u, &statev1.UpdateNode{Id: u.Id, Addresses: u.Addresses, BehindNat: u.BehindNat, DnsName: u.DnsName})
+		onlyReach := u != nil &&
+			proto.Equal(u, &statev1.UpdateNode{Id: u.Id, Addresses: u.Addresses, BehindNat: u.BehindNat, DnsName: u.DnsName})
 		if onlyReach {
 			return own(u.Id) // each node decides how it is reached
 		}

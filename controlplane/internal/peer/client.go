@@ -137,7 +137,8 @@ func (c *Client) Reconnect() {
 	c.transports = nil
 }
 
-// transport returns the kept Transport for a manager. Its pings have a fixed timeout, so it is replaced when the allowance has changed much.
+// transport returns the kept Transport for a manager. Its pings have a fixed timeout, so it is replaced when the allowance has changed
+// much.
 func (c *Client) transport(m Manager, allowance time.Duration) *http.Transport {
 	if c.Transport != nil {
 		return c.Transport(m)

@@ -194,7 +194,8 @@ func (n *names) publish(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, proposeTime)
 	defer cancel()
-	_, err := n.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_UpdateNode{UpdateNode: &statev1.UpdateNode{Id: self, DnsName: name}}})
+	update := &statev1.UpdateNode{Id: self, DnsName: name}
+	_, err := n.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_UpdateNode{UpdateNode: update}})
 	if errors.Is(err, controlplane.ErrNotMember) {
 		return nil
 	}

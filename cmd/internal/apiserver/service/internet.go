@@ -143,7 +143,10 @@ func (s *Service) clearTextFindings() []*overlaydv1.Finding {
 	}
 	self, _ := s.cp.Self()
 	far := s.farNodes()
-	networks = slices.DeleteFunc(networks, func(n *statev1.Network) bool { return len(far) == 0 || !spans(t.Endpoints(n.Id, ""), self, far) })
+	if len(far) == 0 {
+		return nil
+	}
+	networks = slices.DeleteFunc(networks, func(n *statev1.Network) bool { return !spans(t.Endpoints(n.Id, ""), self, far) })
 	if len(networks) == 0 {
 		return nil
 	}
@@ -184,7 +187,8 @@ func (s *Service) settingsWarnings() []string {
 }
 
 func clearText(node string, networks []*statev1.Network) string {
-	return fmt.Sprintf("traffic to node %s crosses the public internet, where others can read and forge the packets of the unencrypted %s: "+
+	return fmt.Sprintf("traffic to node %s crosses the public internet, "+
+		"where others can read and forge the packets of the unencrypted %s: "+
 		"create %s again with `overlayctl network create --encrypted`, or connect the hosts by a VPN",
 		node, networkList(networks), plural(len(networks), "it", "them"))
 }

@@ -42,7 +42,8 @@ func (s *Service) UpdateSettings(ctx context.Context, req *overlaydv1.UpdateSett
 	}
 	res := &overlaydv1.UpdateSettingsResponse{Settings: s.showSettings()}
 	if left := unencrypted(t.Networks()); res.Settings.EncryptNetworks && len(left) > 0 {
-		res.Warnings = []string{fmt.Sprintf("%s %s unencrypted, because a network's encryption cannot change: remove %s, and create %[3]s again",
+		res.Warnings = []string{fmt.Sprintf("%s %s unencrypted, because a network's encryption cannot change: "+
+			"remove %s, and create %[3]s again",
 			networkList(left), plural(len(left), "stays", "stay"), plural(len(left), "it", "them"))}
 	}
 	return res, nil
