@@ -59,6 +59,8 @@ type Manager struct {
 	server atomic.Pointer[Server]
 	stream atomic.Pointer[streamLayer] // takes incoming Raft connections; set before server, and cleared after it
 	lostAt atomic.Pointer[time.Time]   // when this manager discarded changes that the others lack; nil = never
+
+	joining joining
 }
 
 func (m *Manager) newServer() *Server {

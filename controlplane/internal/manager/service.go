@@ -64,6 +64,9 @@ func (m *Manager) serveMembership(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	m.serveJSON(w, r, func(ctx context.Context, s *Server) (any, error) {
+		if err := m.joining.await(ctx, id); err != nil {
+			return nil, err
+		}
 		err := m.CatchUp(ctx, s.Store)
 		index := s.Store.Index() // read before the node, which is then at least as new
 		return Membership{Member: s.Store.Node(id) != nil, Index: index, Dismissed: !s.Counts(id)}, err
@@ -122,6 +125,7 @@ func (m *Manager) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 	if node == nil {
 		return nil, peer.Errorf(connect.CodeInvalidArgument, "node: is missing")
 	}
+	defer m.joining.begin(node.Id)()
 	node.Role, node.PublicKey, node.Availability, node.Joined = role, key, statev1.Availability_AVAILABILITY_ACTIVE, nil
 	old, port, source := s.Store.Node(node.Id), uint32(m.Peers.Self.VXLANPort), m.joinSource(ctx, req)
 	node.Relay = old.GetRelay() // the host does not choose it
@@ -148,6 +152,8 @@ func (m *Manager) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 	if err := ctx.Err(); err != nil { // the host has given up during the test
 		return nil, err
 	}
+	ctx, cancel := untilDeadline(ctx)
+	defer cancel()
 	res, err := m.proposeNode(ctx, s, node, req.Rules)
 	if err != nil {
 		return nil, err
