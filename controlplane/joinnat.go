@@ -53,15 +53,18 @@ func (c *Config) joinListening(ctx context.Context, req *peerv1.JoinRequest, ask
 
 // answerWith writes a nonce to each connection, until the listener is closed. It reports whether there was one.
 func answerWith(listener net.Listener, nonce []byte) (called bool) {
+	var last net.Conn // stays open, so that a caller that writes first gets the nonce too
 	for {
 		conn, err := listener.Accept()
-		if err != nil {
-			return called
+		if last != nil {
+			_ = last.Close()
 		}
-		called = true
+		if err != nil {
+			return last != nil
+		}
+		last = conn
 		_ = conn.SetWriteDeadline(time.Now().Add(peer.QuickTimeout)) // it fails only if the connection has ended
 		_, _ = conn.Write(nonce)                                     // the manager notices if it does not arrive
-		_ = conn.Close()
 	}
 }
 
