@@ -47,7 +47,11 @@ func (m *member) connectHub(ctx context.Context, id string) (*tls.Conn, error) {
 	if hub == nil {
 		return nil, fmt.Errorf("node %s has left the cluster", id)
 	}
-	return wire.First(ctx, m.peers.Controls(hub), func(ctx context.Context, address string) (*tls.Conn, error) {
+	addresses := m.peers.Controls(hub)
+	if peer.IsManager(hub) && m.lostManagers() { // on a slow line, the search for it would take most of a minute
+		addresses = append(addresses, m.likelyName(hub)...)
+	}
+	return wire.First(ctx, addresses, func(ctx context.Context, address string) (*tls.Conn, error) {
 		return m.peers.Dial(ctx, identity.Expect{NodeID: id, Overdue: true}, address, peer.ProtocolTunnel)
 	})
 }

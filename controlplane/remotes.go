@@ -98,10 +98,27 @@ func (m *member) catchUp(ctx context.Context, found identity.Identity, to peer.T
 func (m *member) remotes() []string {
 	all := slices.Clone(m.file.get().Remotes)
 	for _, n := range m.peers.Others(m.peers.Newest().Managers()) {
-		if remote := net.JoinHostPort(n.DnsName, strconv.Itoa(int(n.ControlPort))); n.DnsName != "" && !slices.Contains(all, remote) {
+		if remote := namedControl(n); n.DnsName != "" && !slices.Contains(all, remote) {
 			all = append(all, remote)
 		}
 	}
 	tried := m.peers.ManagerAddresses()
 	return slices.DeleteFunc(all, func(remote string) bool { return slices.Contains(tried, remote) })
+}
+
+// likelyName returns the name, as host:port, that most likely leads to a manager: its own, or else the one that the operator gave last.
+// The result is empty without a name.
+func (m *member) likelyName(manager *statev1.Node) []string {
+	if manager.DnsName != "" {
+		return []string{namedControl(manager)}
+	}
+	given := m.file.get().Remotes
+	if len(given) == 0 || isAddress(given[0]) {
+		return nil
+	}
+	return []string{given[0]}
+}
+
+func namedControl(n *statev1.Node) string {
+	return net.JoinHostPort(n.DnsName, strconv.Itoa(int(n.ControlPort)))
 }

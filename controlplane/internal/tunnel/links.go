@@ -154,7 +154,7 @@ func (t *Tunnel) connect(ctx context.Context, hub string) (*session, error) {
 	}
 	for {
 		attempts.Go(attempt)
-		again := connectAgain + roundTrips*t.ownDelay()
+		again := connectAgain + t.ownDelay()
 		if t.Resting() {
 			again = connectTime
 		}
