@@ -227,8 +227,12 @@ func (s *site) cut() (repair func()) {
 	}
 }
 
-// slowDown gives the uplink its rate and its queue.
+// slowDown gives the uplink its rate and its queue. On a real line, ARP and neighbor discovery do not wait in that queue. Here they would
+// time out, so both ends keep their neighbors.
 func (s *site) slowDown() {
+	const keepNeighbors = "sysctl -qw net.ipv{4,6}.neigh.%s.{base_reachable_time_ms=3600000,retrans_time_ms=5000}"
+	s.gateway.Sh(keepNeighbors, "wan")
+	s.world.Sh(keepNeighbors, "switch")
 	s.gateway.Sh("tc qdisc add dev wan root tbf rate %dkbit burst 3000 limit %d", s.kbits, s.queueBytes())
 }
 
