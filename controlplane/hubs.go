@@ -16,6 +16,9 @@ import (
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
+// slowestAllowance extends a call on a line that this node cannot measure. It covers five round trips behind a queue of 5 s.
+const slowestAllowance = 25 * time.Second
+
 // openTunnel makes this member's calls to placeholder addresses go through the hubs.
 func (m *member) openTunnel() {
 	m.tunnel = tunnel.New(tunnel.Config{

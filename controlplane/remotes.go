@@ -25,8 +25,6 @@ const (
 	maxRemotes = maxLocated
 	// The pause between two searches grows from firstSearch to slowestSearch. The latter bounds the time from a change in DNS to the call.
 	firstSearch, slowestSearch = 2 * time.Second, 15 * time.Second
-	// searchAllowance extends a call of the search. It takes four round trips with the lookup, and no connection is left to measure them.
-	searchAllowance = 25 * time.Second
 )
 
 // keepRemotes puts hosts, with or without the control port, in front of the known remotes.
@@ -71,7 +69,7 @@ func (m *member) searchManagers(ctx context.Context) {
 		}
 		for _, remote := range m.remotes() {
 			searches.Go(func() {
-				name, err := m.locate(wire.WithAllowance(ctx, searchAllowance), remote, m.catchUp)
+				name, err := m.locate(wire.WithAllowance(ctx, slowestAllowance), remote, m.catchUp)
 				m.log.Debug("looking for the managers", "remote", remote, "peer", name, "error", err)
 				if err == nil {
 					m.sync.Request()

@@ -13,6 +13,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
+	"github.com/overlayd/overlayd/controlplane/wire"
 	"github.com/overlayd/overlayd/dataplane/seal"
 )
 
@@ -32,6 +33,9 @@ func (n *Node) OpenSealed(f SealOpener) { register(&n.handlers, f) }
 // SealKey requests a key for encrypting traffic to the node with the given ID. askBack makes that node request a key
 // for the other direction.
 func (n *Node) SealKey(ctx context.Context, node string, askBack bool) (seal.Key, error) {
+	if n.CrossesNAT(node) { // only a hub has measured the other node's line, and each attempt that is cut short loads that line in vain
+		ctx = wire.WithAllowance(ctx, slowestAllowance)
+	}
 	return n.fetchSealKey(node, askBack, func(c *peer.Client, to *statev1.Node, req *sealRequest) (*sealResponse, error) {
 		return peer.Ask(ctx, c.Node(to, peer.CallTimeout), peer.Conn.GetSealKey, req)
 	})

@@ -75,6 +75,17 @@ func (v *VTEP) ForgetKeys(peer netip.Addr) {
 	v.locked(v.workers.sync)
 }
 
+// MoveKeys keeps the keys of a peer whose address has changed. It forgets those that the new address had.
+func (v *VTEP) MoveKeys(from, to netip.Addr) error {
+	id, err := v.keyPeerID(to)
+	if err != nil {
+		return fmt.Errorf("moving the keys of %v to %v: %w", from, to, err)
+	}
+	v.keys.Move(from, id, to)
+	v.workers.tablesChanged() // frames may wait for them
+	return nil
+}
+
 // keyPeerID returns the ID of a remote VTEP, which need not be a member of any network yet.
 func (v *VTEP) keyPeerID(peer netip.Addr) (fdb.VTEPID, error) {
 	if err := unicast(peer); err != nil {

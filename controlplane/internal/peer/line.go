@@ -21,12 +21,13 @@ type Line interface {
 	Resting() bool
 }
 
-// Allow returns ctx and limit for a call to the node with an ID, or to any manager for "". Both follow the measured round trips.
+// Allow returns ctx and limit for a call to the node with an ID, or to any manager for "". Both follow the measured round trips,
+// unless ctx allows more.
 func (c *Client) Allow(ctx context.Context, id string, limit time.Duration) (context.Context, time.Duration) {
 	if c.Line == nil {
 		return ctx, limit
 	}
-	allowance := c.Line.Allowance(state.Placeholder(id))
+	allowance := max(c.Line.Allowance(state.Placeholder(id)), wire.Allowance(ctx))
 	if limit > 0 { // 0 is no limit
 		limit += allowance
 	}

@@ -180,6 +180,31 @@ func (r *Ring) Forget(peer netip.Addr) {
 	}
 }
 
+// Move gives the keys of a peer to its new name, and removes those that the name had. The keys keep their nonces and replay windows.
+func (r *Ring) Move(from netip.Addr, id fdb.VTEPID, to netip.Addr) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.loaded, from)
+	delete(r.loaded, to)
+	delete(r.told, from)
+	delete(r.told, to)
+	if former := r.peers[to]; former != nil {
+		r.forget(former)
+	}
+	old := r.peers[from]
+	if old == nil {
+		return
+	}
+	moved := *old
+	moved.vtep, moved.unicast = id, 0
+	r.forget(old)
+	r.peers[to] = &moved
+	r.tables.SealWith(id, moved.sealing)
+	for _, o := range moved.opening {
+		r.tables.OpenWith(id, o.Opening) // forget has freed the index
+	}
+}
+
 func (r *Ring) forget(p *peerKeys) {
 	r.tables.SealWith(p.vtep, nil)
 	indices := make([]uint32, 0, len(p.opening))

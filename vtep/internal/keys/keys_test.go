@@ -253,3 +253,29 @@ func TestUnknownKeyEnds(t *testing.T) {
 		t.Error("the key is still in use")
 	}
 }
+
+// A key that moves must stay the same object, because a new one would repeat its nonces and accept replays.
+func TestKeysMove(t *testing.T) {
+	r := newRing()
+	from, to := r.peer, r.peer.Next()
+	const fromID, toID = 0, 1
+	r.tables.AddVTEP(to, 1500)
+	err := errors.Join(r.Seal(fromID, from, key(1), r.now), r.Open(fromID, from, key(2), r.now), r.Open(toID, to, key(3), r.now))
+	if err != nil {
+		t.Fatal(err)
+	}
+	sealing, opening := r.peers[from].sealing, r.peers[from].opening[0]
+	r.Move(from, toID, to)
+	if p := r.peers[to]; p.vtep != toID || p.sealing != sealing || !slices.Equal(p.opening, []*openingKey{opening}) {
+		t.Errorf("the new name has %+v", p)
+	}
+	if got := r.Status([]netip.Addr{from})[0]; got != (Status{Peer: from}) {
+		t.Errorf("the former name has %+v", got)
+	}
+	if err := r.Open(toID, to, key(2), r.now); !errors.Is(err, ErrIndex) {
+		t.Errorf("the moved key is not installed: %v", err)
+	}
+	if err := r.Open(toID, to, key(3), r.now); err != nil {
+		t.Errorf("the key of the name's former owner is still installed: %v", err)
+	}
+}

@@ -89,10 +89,11 @@ func (p *keyPeer) needsKey(keyless func() map[netip.Addr]bool) bool {
 
 // request comprises all attempts to get one key. It lasts until one succeeds, or the key is no longer needed.
 type request struct {
-	id     string // of the node
-	peer   *keyPeer
-	ctx    context.Context
-	cancel context.CancelFunc
+	id      string // of the node
+	peer    *keyPeer
+	address netip.Addr // of the node, for use without the lock
+	ctx     context.Context
+	cancel  context.CancelFunc
 }
 
 // endRequest stops all attempts. Their results are ignored, so that an older key never replaces a newer one.
@@ -127,16 +128,41 @@ func (r *Exchange) Use(s VTEP) {
 	}
 }
 
-// SetNode records the address of a node. Keys for its former address become invalid.
+// SetNode records the address of a node. Its keys follow it to a new address if they can, and otherwise become invalid.
 func (r *Exchange) SetNode(id, name string, address netip.Addr) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if p := r.peers[id]; p != nil && p.address == address {
+	if p := r.peers[id]; p != nil && (p.address == address || r.move(p, address)) {
 		p.name = name
 		return
 	}
 	r.drop(id)
 	r.peers[id] = &keyPeer{name: name, address: address, retry: loop.Backoff{Min: minKeyPause, Max: maxKeyPause, Jitter: true}}
+}
+
+// keyMover is a VTEP that keeps the keys of a peer whose address changes.
+type keyMover interface {
+	MoveKeys(from, to netip.Addr) error
+}
+
+var _ keyMover = (*vtep.VTEP)(nil)
+
+// move changes the address of a node together with its keys, because new ones take a slow line six round trips. It refuses while another
+// node has either address, as during a swap: the keys there may be that node's. r.mu is held.
+func (r *Exchange) move(p *keyPeer, to netip.Addr) (moved bool) {
+	for _, other := range r.peers {
+		if other != p && (other.address == p.address || other.address == to) {
+			return false
+		}
+	}
+	mover, able := r.vtep.(keyMover)
+	if !able || mover.MoveKeys(p.address, to) != nil {
+		return false
+	}
+	p.endRequest()
+	r.streams.Forget(p.address)
+	p.address = to
+	return true
 }
 
 // RemoveNode removes a node and its keys. When it returns, nothing is accepted from the node any more.
@@ -228,7 +254,7 @@ func (r *Exchange) Run(ctx context.Context) {
 		return r.begin(func(id string, p *keyPeer, askBack bool) {
 			q := p.request
 			if q == nil {
-				q = &request{id: id, peer: p}
+				q = &request{id: id, peer: p, address: p.address}
 				q.ctx, q.cancel = context.WithCancel(ctx)
 				p.request = q
 				asking.Go(func() { r.askOverPath(q) })

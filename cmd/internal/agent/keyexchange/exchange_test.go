@@ -180,3 +180,29 @@ func TestNoKey(t *testing.T) {
 }
 
 const limit = time.Minute
+
+func TestKeysFollowANewAddress(t *testing.T) {
+	w := newTown(t, "a", "b", "c")
+	a, b, c := w.host["a"], w.host["b"], w.host["c"]
+	a.Need(b.at)
+	w.agree("a", "b")
+	a.Need(c.at)
+	w.agree("a", "c")
+	hasKeys := func(at netip.Addr) bool { return a.SealedFor(at) != 0 || a.OpenedFor(at) != 0 }
+
+	sealed, opened, moved := a.SealedFor(b.at), a.OpenedFor(b.at), netip.MustParseAddr("192.0.2.9")
+	a.SetNode("b", "b", moved)
+	if a.SealedFor(moved) != sealed || a.OpenedFor(moved) != opened || hasKeys(b.at) {
+		t.Error("the keys have not moved")
+	}
+
+	// During a swap, b gets a key at an address that c still has. It must not become a key of c.
+	a.SetNode("b", "b", c.at)
+	if _, err := b.SealKey(t.Context(), "a", false); err != nil {
+		t.Fatal(err)
+	}
+	a.SetNode("c", "c", moved)
+	if hasKeys(moved) || hasKeys(c.at) {
+		t.Error("keys have survived a swap")
+	}
+}

@@ -63,13 +63,13 @@ func (r *Exchange) askOverPath(q *request) {
 		if err == nil {
 			r.end(q, k, nil)
 		} else if q.ctx.Err() == nil {
-			r.log.Debug("a node gives no key over the data path", "peer", q.peer.address, "error", err)
+			r.log.Debug("a node gives no key over the data path", "peer", q.address, "error", err)
 		}
 	}
 }
 
 func (r *Exchange) fetchOverPath(cp pathCluster, q *request) (seal.Key, error) {
-	conn, err := r.streams.Dial(q.ctx, q.peer.address)
+	conn, err := r.streams.Dial(q.ctx, q.address)
 	if err != nil {
 		return seal.Key{}, err
 	}

@@ -46,6 +46,22 @@ func (k *Store) ForgetKeys(peer netip.Addr) {
 	delete(k.seals, peer)
 }
 
+func (k *Store) MoveKeys(from, to netip.Addr) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	delete(k.opens, to)
+	delete(k.seals, to)
+	if keys, has := k.opens[from]; has {
+		k.opens[to] = keys
+	}
+	if key, has := k.seals[from]; has {
+		k.seals[to] = key
+	}
+	delete(k.opens, from)
+	delete(k.seals, from)
+	return nil
+}
+
 func (k *Store) OnKeysWanted(f func([]netip.Addr)) { k.want = f }
 
 func (k *Store) Keys() (out []vtep.KeyStatus) {
