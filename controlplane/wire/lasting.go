@@ -27,6 +27,8 @@ func TuneLasting(c *tls.Conn, maxUnsent int) error {
 	var limitErr error
 	controlErr := socket.Control(func(fd uintptr) {
 		limitErr = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, maxUnsent)
+		// Doubled timeouts would stall a line with a deep queue for a minute. A kernel without the option is only slower.
+		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_THIN_LINEAR_TIMEOUTS, 1)
 	})
 	if err := errors.Join(controlErr, limitErr, tcp.SetKeepAlive(false)); err != nil {
 		return fmt.Errorf("set the options of the TCP socket: %w", err)

@@ -20,7 +20,7 @@ const (
 
 	// The queue holds about what the connection carries in queueTime. More would only delay the containers' traffic and the path probes.
 	queueTime                        = 100 * time.Millisecond
-	minQueue, initialQueue, maxQueue = 16 << 10, 128 << 10, 1 << 20 // bytes
+	minQueue, initialQueue, maxQueue = 4 << 10, 128 << 10, 1 << 20 // bytes
 	// writesPerQueue splits a full queue into that many writes. The other streams of the session get a turn between two writes.
 	writesPerQueue = 8
 )

@@ -48,7 +48,8 @@ func (g *guest) watch() {
 		if p := g.promise.Load(); p != nil {
 			limit = p.silence + connectTime
 		}
-		left := limit - g.silence()
+		forGreeting := connectTime - time.Since(g.conn.opened) // a slow line takes that long to repeat a lost segment
+		left := max(limit-g.silence(), forGreeting)
 		if left <= 0 {
 			g.close()
 			return
