@@ -39,6 +39,9 @@ func ParseMessage(message []byte) (train forward.Received, ok bool) {
 
 // Send sends one datagram.
 func (c Connection) Send(payload []byte) forward.DropReason {
+	if c == nil {
+		return forward.TLSNoConnection
+	}
 	return c(append(appendTrainHeader(make([]byte, 0, trainHeaderLen+len(payload)), len(payload), 0), payload...))
 }
 
