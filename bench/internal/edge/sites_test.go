@@ -22,12 +22,14 @@ import (
 const (
 	// recovery is the promised time from the end of an event until all containers talk.
 	recovery = time.Minute
+	// recoveryInOneQueue replaces it where a TLS connection carries all frames through a deep queue. TCP gets about 2 kB a second there.
+	recoveryInOneQueue = 5 * time.Minute
 	// outageLasts exceeds the timeouts of paths, sessions and gossip, of which the longest is a minute.
 	outageLasts = 90 * time.Second
 	// idleAfter is how long the containers are silent before an event without traffic. Their paths then count as idle.
 	idleAfter = 10 * time.Second
 	// trialsAtOnce exceeds the cores, because trials mostly wait.
-	trialsAtOnce = 10
+	trialsAtOnce = 20
 )
 
 // TestSites runs the fixed seeds. OVERLAYD_SOAK draws 100 trials from a fresh seed. OVERLAYD_SEED gives the first seed, and
@@ -107,8 +109,12 @@ func runTrial(t *testing.T, p plan) {
 func (r *trial) within(after string, holds func() error) {
 	r.t.Helper()
 	began := time.Now()
-	if err := rig.Retry(recovery, holds); err != nil {
-		r.t.Fatalf("%v after %s, at %s: %v", recovery, after, time.Now().Format(time.TimeOnly), err)
+	limit := recovery
+	if r.slow != nil && r.slow.udpBlocked && r.slow.queue >= 3*time.Second {
+		limit = recoveryInOneQueue
+	}
+	if err := rig.Retry(limit, holds); err != nil {
+		r.t.Fatalf("%v after %s, at %s: %v", limit, after, time.Now().Format(time.TimeOnly), err)
 	}
 	r.t.Logf("after %s: %v", after, time.Since(began).Round(100*time.Millisecond))
 }
