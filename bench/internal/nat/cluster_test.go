@@ -180,9 +180,12 @@ func sh(t testing.TB, at *testbed.Namespace, format string, args ...any) string 
 }
 
 // cut makes the lab's router drop UDP between two nodes, until the result is called or the test ends.
-func (c *cluster) cut(t testing.TB, a, b *node) (restore func()) {
+func (c *cluster) cut(t testing.TB, a, b *node) (restore func()) { return c.drop(t, "udp", a, b) }
+
+// drop is cut for a list of protocols.
+func (c *cluster) drop(t testing.TB, protocols string, a, b *node) (restore func()) {
 	sh(t, c.Router(), `nft 'table ip cut { chain forward { type filter hook forward priority filter
-		meta l4proto udp ip saddr . ip daddr { %[1]v . %[2]v, %[2]v . %[1]v } drop; }; }'`, a.outside(), b.outside())
+		meta l4proto { %[3]s } ip saddr . ip daddr { %[1]v . %[2]v, %[2]v . %[1]v } drop; }; }'`, a.outside(), b.outside(), protocols)
 	restore = func() { sh(t, c.Router(), "nft 'add table ip cut; delete table ip cut'") }
 	t.Cleanup(restore)
 	return restore

@@ -64,7 +64,7 @@ func showsNoPath(t *testing.T, from, to *node) {
 func (c *cluster) showsBrokenRelay(t *testing.T) {
 	server, home, random := c.nodes[0], c.node("home"), c.node("random")
 	for _, end := range []*node{home, random} {
-		restore := c.cut(t, server, end)
+		restore := c.drop(t, "udp, tcp", server, end) // or the TLS connection would take over
 		await(t, "a problem while the relay does not reach "+end.Name(), func(ctx context.Context) error {
 			_ = ping(ctx, home, random, plain, 0, 100) // an idle path is probed rarely
 			p, err := home.peer(ctx, random)
