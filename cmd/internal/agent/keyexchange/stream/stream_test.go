@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/overlayd/overlayd/internal/virtualtest"
@@ -123,6 +124,7 @@ func TestThreeRoundTripsAndThenSilence(t *testing.T) {
 		l.take(left)
 		l.take(right)
 		time.Sleep(2 * lifetime)
+		synctest.Wait()
 		if n := len(l.take(left)) + len(l.take(right)); n > 0 || len(l.host(right).accepted) > 0 {
 			t.Errorf("%d segments follow, and %d streams are left", n, len(l.host(right).accepted))
 		}
