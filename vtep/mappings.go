@@ -12,6 +12,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/internal/keys"
 	"github.com/overlayd/overlayd/vtep/internal/peers"
 	"github.com/overlayd/overlayd/vtep/internal/sandbox"
+	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
 
 // tableWriter writes the peers, the mappings and the flood rate of a network to its forwarding tables. Callers hold VTEP.change.
@@ -84,11 +85,21 @@ func (t *tableWriter) setPeers(n *network, names []netip.Addr) {
 		Name: n.cfg.Name, VNI: n.cfg.VNI, Device: n.cfg.Device, Sandbox: n.cfg.Sandbox, Sealed: n.cfg.Sealed, MTU: n.cfg.MTU,
 	}, names)
 	n.fwd.SetMembers(members)
+	t.checkNewPeers(n, names)
 	t.list.setPeers(n, names, members)
 	if n.cfg.Sealed {
 		t.keys.Wake()
 	}
 	t.workers.tablesChanged()
+}
+
+// checkNewPeers has the paths to the hosts checked that have got their first container on a network. Floods start no probes.
+func (t *tableWriter) checkNewPeers(n *network, names []netip.Addr) {
+	if len(names) > pathmtu.FewPeers {
+		return
+	}
+	before := t.list.peersOf(n)
+	t.peers.CheckPaths(slices.DeleteFunc(slices.Clone(names), func(name netip.Addr) bool { return slices.Contains(before, name) }))
 }
 
 // setFloodRate changes the flood rate of a network, and sets the burst to its default.
