@@ -38,6 +38,7 @@ type Config struct {
 	ForeignVNIs func(port uint16) []uint32
 
 	// Admit returns an error if this manager must refuse a host that asks to join with these addresses. nil = it refuses none.
+	// A node also asks it before it calls another at an address that the state lacks.
 	Admit func(addresses []netip.Addr) error
 
 	// LANs returns this host's addresses with their subnets, by interface. A node that has lost its managers looks for them on these

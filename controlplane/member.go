@@ -105,6 +105,8 @@ func newMember(n *Node, l *local, creds *identity.Credentials) *member {
 		Replica: n.Tables(),
 		Store:   m.manager.Store,
 		Saved:   func() []peer.Manager { return m.file.get().Managers },
+
+		Underlay: n.cfg.Admit,
 	}
 	m.peers.Creds.Vouch(m.peers.Vouch)
 	m.openTunnel()

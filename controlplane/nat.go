@@ -82,7 +82,7 @@ func (m *member) knownCaller(w http.ResponseWriter, r *http.Request) *statev1.No
 func (m *member) callBack(r *http.Request, caller *statev1.Node) Callable {
 	from, _ := netip.ParseAddrPort(r.RemoteAddr) // the zero Addr says that it is unknown
 	source, addresses := from.Addr().Unmap(), state.Addresses(caller)
-	if source.IsGlobalUnicast() && !slices.Contains(addresses, source) {
+	if source.IsGlobalUnicast() && !slices.Contains(addresses, source) && m.peers.MayCall(caller.Id, source) {
 		addresses = slices.Insert(addresses, 0, source)
 	}
 	var places []string

@@ -113,6 +113,8 @@ type Directory struct {
 	Store   func() *state.Store // returns the store of this node's Raft server, or nil
 	Saved   func() []Manager    // the managers that this node has on disk
 	HasHubs func() bool         // whether placeholder addresses can be reached; nil = never
+	// Underlay returns an error if the routes to some addresses leave the allowed underlay. nil = none does.
+	Underlay func([]netip.Addr) error
 
 	gossip      atomic.Pointer[gossip.Gossip]
 	gossipSince atomic.Pointer[time.Time]
@@ -189,9 +191,26 @@ func (d *Directory) Alive() Liveness {
 
 // CalledFrom records the address, host:port, from which a node called.
 func (d *Directory) CalledFrom(id, from string) {
-	if p, err := netip.ParseAddrPort(from); err == nil && !p.Addr().Unmap().IsLoopback() { // a loopback connection may have any source
-		d.Seen(id, p.Addr())
+	p, err := netip.ParseAddrPort(from)
+	source := p.Addr().Unmap()
+	if err != nil || source.IsLoopback() { // a loopback connection may have any source
+		return
 	}
+	if behindNAT, _ := d.Replica.BehindNAT(id); !behindNAT && d.MayCall(id, source) {
+		d.Seen(id, source)
+	}
+}
+
+// MayCall reports whether this node may connect to the address from which another has called. A connection that began while a VPN was down
+// arrives through that VPN with a public source, and the way back would leave the allowed underlay.
+func (d *Directory) MayCall(id string, source netip.Addr) bool {
+	if d.Underlay == nil || id == d.Self.ID || addr.IsPlaceholder(source) || slices.Contains(state.Addresses(d.Replica.Node(id)), source) {
+		return true
+	}
+	d.mu.Lock()
+	checked := d.seen[id] == source
+	d.mu.Unlock()
+	return checked || d.Underlay([]netip.Addr{source}) == nil
 }
 
 // Seen records an address at which a node was seen.
