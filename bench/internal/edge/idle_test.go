@@ -37,7 +37,7 @@ func TestIdleWorker(t *testing.T) {
 	time.Sleep(counting)
 	perDay := func(counter string) float64 {
 		var bytes float64
-		_, err := fmt.Sscan(router.Sh(`nft list counter inet meter %s | grep -o 'bytes [0-9]*' | cut -d' ' -f2`, counter), &bytes)
+		_, err := fmt.Sscan(router.Sh(`nft list counter inet traffic %s | grep -o 'bytes [0-9]*' | cut -d' ' -f2`, counter), &bytes)
 		linktest.Must(t, err)
 		return bytes / 1e6 * 24 / time.Since(began).Hours()
 	}
@@ -73,5 +73,5 @@ func counters(ports []string) string {
 			}
 		}
 	}
-	return fmt.Sprintf("table inet meter {\n%schain count { type filter hook forward priority filter - 1;\n%s}\n}", &named, &rules)
+	return fmt.Sprintf("table inet traffic {\n%schain count { type filter hook forward priority filter - 1;\n%s}\n}", &named, &rules)
 }
