@@ -22,7 +22,7 @@ import (
 const (
 	// recovery is the promised time from the end of an event until all containers talk.
 	recovery = time.Minute
-	// recoveryInOneQueue replaces it where a TLS connection carries all frames through a deep queue. TCP gets about 2 kB a second there.
+	// recoveryInOneQueue replaces it where a TLS connection carries all frames through a deep queue.
 	recoveryInOneQueue = 5 * time.Minute
 	// outageLasts exceeds the timeouts of paths, sessions and gossip, of which the longest is a minute.
 	outageLasts = 90 * time.Second

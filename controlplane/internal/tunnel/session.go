@@ -24,7 +24,7 @@ const (
 	// yamux has one size for all streams, so a session whose readers all stall buffers up to maxStreams times as much.
 	window = 1 << 20
 	// maxUnsent limits what waits in the kernel, in bytes. A ping or a call queues behind that, and behind one write of each other stream.
-	// Beside an upload on a slow line, TCP gets about 2 kB a second.
+	// Beside an upload on a slow line, TCP sends only a few segments in a round trip of seconds.
 	maxUnsent = 4 << 10
 	// maxQueued is how many packets wait for a session or for gossip. Further ones are dropped.
 	maxQueued = 256
