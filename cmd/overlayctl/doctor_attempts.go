@@ -9,14 +9,15 @@ import (
 	"strings"
 	"time"
 
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/merge"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 // foldAttempts prints the failing attempts of a finding, except those with which its problem begins.
 func (a *app) foldAttempts(out *strings.Builder, f *overlaydv1.Finding) {
 	const most = 5
-	lines := slices.DeleteFunc(slices.Clone(f.Attempts), func(line string) bool { return line == f.Arguments["attempts"] })
+	lines := slices.DeleteFunc(slices.Clone(f.Attempts), func(line string) bool { return line == cause.Of(f).Attempts() })
 	label := "Failing: "
 	if len(lines) < len(f.Attempts) {
 		label = "Also: "

@@ -8,8 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/mtu"
 )
 
@@ -230,13 +231,13 @@ func arithmetic(paths []*overlaydv1.Path) []string {
 func sizeFindings(all []*overlaydv1.Finding, network string) []string {
 	var out []string
 	for _, f := range all {
-		switch f.Check {
-		case "path_narrow", "path_back", "icmp_filtered", "vxlan_eaten":
-		case "mtu_fixed", "mtu_small":
+		switch {
+		case cause.HasCheck(f, cause.PathNarrowPeer, cause.PathBack, cause.ICMPFiltered, cause.VXLANEaten):
+		case cause.HasCheck(f, cause.MTUFixed, cause.MTUSmall):
 			if network != "" && f.Network != network {
 				continue
 			}
-		case "bridge_wide":
+		case cause.HasCheck(f, cause.TooWideBridge):
 			if network != "" {
 				continue
 			}

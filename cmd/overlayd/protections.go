@@ -88,7 +88,7 @@ func savedProtections(cfg *config.Config, log *slog.Logger) (*protection.Keeper,
 // recollect tells a restore which nodes this host knows to be removed, and which protections it holds against the managers' state.
 func recollect(k *protection.Keeper) (removed, held []string) {
 	for _, f := range k.Findings() {
-		isHold := f.Check == "policy_held" || f.Check == "protection_held"
+		isHold := cause.HasCheck(f, cause.ClusterPolicyHeld, cause.ClusterProtectionHeld)
 		if isHold && f.Cause != string(cause.ClusterProtectionHeldNode) { // a restore does not end that one
 			held = append(held, f.Problem)
 		}

@@ -9,13 +9,14 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/pathprobe"
 	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/collect"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/volumes"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/diagnosis/hostfacts"
 	"github.com/overlayd/overlayd/internal/kernel/route"
 )
@@ -137,7 +138,8 @@ func (n *node) daemonFacts(ctx context.Context, e examination) *facts.Daemon {
 	work.Wait()
 	if test {
 		// The test itself loads all hosts, so retry the checks that timed out during it.
-		if slices.ContainsFunc(d.Problems, func(f *overlaydv1.Finding) bool { return f.Check == "managers" || f.Check == "manager" }) {
+		ofManagers := func(f *overlaydv1.Finding) bool { return cause.HasCheck(f, cause.CheckManagers, cause.CheckManager) }
+		if slices.ContainsFunc(d.Problems, ofManagers) {
 			work.Go(askCluster)
 		}
 		d.Paths = others.confirm(ctx, n.tun.Paths)

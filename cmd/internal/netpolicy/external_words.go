@@ -6,7 +6,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/policy"
 )
 
@@ -42,7 +42,7 @@ func ExternalStep(x *policy.Derived, s *policy.Subject, d policy.Direction, conn
 	container := s.Name + " on " + where
 	switch {
 	case v.Allowing != nil:
-		return verdict.Passes(Check, "the "+d.String()+" of "+container+" is allowed", "by "+Bridged.Title(v.Allowing))
+		return verdict.Passes(cause.CheckPolicy, "the "+d.String()+" of "+container+" is allowed", "by "+Bridged.Title(v.Allowing))
 	case v.Denied && s.Closed[d]:
 		return verdict.Drops(cause.StepPolicyPending, cause.Args{"direction": d, "container": container})
 	case !v.Denied && !v.Audited:

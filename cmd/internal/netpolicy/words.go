@@ -6,14 +6,11 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/policy"
 	"github.com/overlayd/overlayd/internal/policy/coverage"
 	"github.com/overlayd/overlayd/internal/policy/policyfile"
 )
-
-// Check is the name of the step of `overlayctl explain`.
-const Check = "policy"
 
 // Runtime says how people write a world's policies.
 type Runtime bool
@@ -59,7 +56,7 @@ func (r Runtime) Step(w *policy.World, s *policy.Subject, d policy.Direction, p 
 	case s == nil || !s.Local:
 		return nil
 	case v.Allowing != nil:
-		return verdict.Passes(Check, fmt.Sprintf("the %v of %s is allowed", d, s.Name), "by "+r.Title(v.Allowing))
+		return verdict.Passes(cause.CheckPolicy, fmt.Sprintf("the %v of %s is allowed", d, s.Name), "by "+r.Title(v.Allowing))
 	case v.Denied && s.Closed[d]:
 		return verdict.Drops(cause.StepPolicyPending, cause.Args{"direction": d, "container": s.Name})
 	case !v.Denied && !v.Audited:

@@ -18,7 +18,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/controlplane"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/seal"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep"
@@ -358,6 +358,6 @@ func (r *Exchange) Findings() []*overlaydv1.Finding {
 		}
 		out = append(out, why.With(cause.Args{"peer": p.name, "error": p.problem}).Finding())
 	}
-	slices.SortFunc(out, func(a, b *overlaydv1.Finding) int { return cmp.Compare(a.Arguments["peer"], b.Arguments["peer"]) })
+	slices.SortFunc(out, func(a, b *overlaydv1.Finding) int { return cmp.Compare(cause.Of(a).Peer(), cause.Of(b).Peer()) })
 	return out
 }

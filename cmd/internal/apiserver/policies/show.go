@@ -10,11 +10,12 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
 	"github.com/overlayd/overlayd/cmd/internal/netpolicy"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/policy"
 	"github.com/overlayd/overlayd/internal/policy/coverage"
 	"github.com/overlayd/overlayd/internal/policy/policyfile"
@@ -125,7 +126,7 @@ func (s *Service) ExplainContainer(e *statev1.Endpoint, d policy.Direction, p po
 	case gaps == "":
 		return step
 	case step == nil:
-		return verdict.Passes(netpolicy.Check, fmt.Sprintf("no policy isolates the %v of %s", d, w.Subjects[i].Name), gaps)
+		return verdict.Passes(cause.CheckPolicy, fmt.Sprintf("no policy isolates the %v of %s", d, w.Subjects[i].Name), gaps)
 	}
 	step.Reason += "; but " + gaps
 	return step

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"maps"
 
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 // Args are the arguments of a cause. They are formatted with fmt.Sprint. false, nil and an invalid address are not set.
@@ -90,7 +90,7 @@ func (c Cause) Finding() *overlaydv1.Finding {
 	}
 	return &overlaydv1.Finding{
 		Cause: string(c.ID), Arguments: c.Args,
-		Weight: e.Severity, Check: e.Check, Problem: e.Problem, Effect: e.Effect, Remedy: e.Fix,
+		Weight: e.Severity, Check: string(e.Check), Problem: e.Problem, Effect: e.Effect, Remedy: e.Fix,
 	}
 }
 
@@ -101,7 +101,7 @@ func (c Cause) Step(outcome string) *overlaydv1.Step {
 	e := c.Text()
 	return &overlaydv1.Step{
 		Cause: string(c.ID), Arguments: c.Args,
-		Outcome: outcome, Check: cmp.Or(e.StepCheck, e.Check), Decision: e.Decision, Reason: e.Reason, Remedy: e.Fix,
+		Outcome: outcome, Check: string(cmp.Or(e.StepCheck, e.Check)), Decision: e.Decision, Reason: e.Reason, Remedy: e.Fix,
 	}
 }
 

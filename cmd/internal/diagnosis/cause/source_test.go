@@ -26,6 +26,7 @@ type usage struct {
 	set, read []argument
 
 	fset    *token.FileSet
+	files   []*ast.File
 	ids     map[string]ID   // by the names of their constants
 	types   map[string]bool // the names of Args and its aliases
 	holders map[string]bool // "folder.name" of the variables and fields of that type
@@ -38,15 +39,15 @@ func readUsage(t *testing.T, module fs.FS) *usage {
 		fset: token.NewFileSet(), ids: map[string]ID{},
 		types: map[string]bool{"Args": true}, holders: map[string]bool{}, makers: map[string]bool{},
 	}
-	files := u.parse(t, module)
+	u.files = u.parse(t, module)
 	for _, pass := range []func(ast.Node){u.findDeclarations, u.findMakers, u.findHolders} {
-		for _, file := range files {
+		for _, file := range u.files {
 			for n := range ast.Preorder(file) {
 				pass(n)
 			}
 		}
 	}
-	for _, file := range files {
+	for _, file := range u.files {
 		ast.PreorderStack(file, nil, u.findArguments)
 	}
 	return u

@@ -40,12 +40,12 @@ type Entry struct {
 	PodFix string
 
 	// These are for doctor.
-	Check   string // Finding.check; the default is the ID without its variant
+	Check   Check // Finding.check; the default is the ID without its variant
 	Problem string
 	Effect  string
 
 	// These are for explain.
-	StepCheck string // Step.check; the default is Check
+	StepCheck Check // Step.check; the default is Check
 	Decision  string
 	Reason    string
 
@@ -72,7 +72,7 @@ var table = sync.OnceValue(func() map[ID]Entry {
 			e.inherit(out[e.ID[:dot]])
 		}
 		family, _, _ := strings.Cut(string(e.ID), ".")
-		e.Check = cmp.Or(e.Check, family)
+		e.Check = cmp.Or(e.Check, Check(family))
 		out[e.ID] = e
 	}
 	return out

@@ -135,7 +135,7 @@ var _ = register([]Entry{
 		Fix: "on {owner}, run `overlayctl endpoint update {network} {container} [label:--label {label}][!label:--label-rm {key}]`; " +
 			"afterwards you can change the label",
 	},
-	{ID: ClusterNames, Severity: loss, Check: "names", Problem: "{error}"},
+	{ID: ClusterNames, Severity: loss, Check: CheckNames, Problem: "{error}"},
 	{ID: ClusterEndpointLost, Severity: loss, Check: "endpoint", Problem: "{error}"},
 	{
 		ID: ClusterEndpointDetached, Severity: loss, Check: "endpoint",
@@ -171,34 +171,34 @@ var _ = register([]Entry{
 			"open TCP port {port} to the managers, and see its log",
 	},
 	{
-		ID: ClusterLeaderUnreachable, Severity: risk, Check: "manager",
+		ID: ClusterLeaderUnreachable, Severity: risk, Check: CheckManager,
 		Problem: "manager {manager} leads the cluster, but this node does not reach it ({error}): check the network and the " +
 			"firewalls between the two hosts; changes go through another manager meanwhile",
 	},
 	{
-		ID: ClusterManagerBroken, Severity: risk, Check: "manager",
+		ID: ClusterManagerBroken, Severity: risk, Check: CheckManager,
 		Problem: "manager {manager} does not work: {error}[no_spare:; if one more is lost, changes fail]: repair it, or remove it " +
 			"with `overlayctl node rm --force` and add another one",
 	},
 	{
-		ID: ClusterManagersSilent, Severity: loss, Check: "managers",
+		ID: ClusterManagersSilent, Severity: loss, Check: CheckManagers,
 		Problem: "no manager answers, so changes fail, and this node hears of none: {error}",
 	},
 	{
-		ID: ClusterNoRaftLog, Severity: loss, Check: "managers",
+		ID: ClusterNoRaftLog, Severity: loss, Check: CheckManagers,
 		Problem: "no manager that answers has a usable Raft log, so changes fail: start the other managers; if there are none, " +
 			"fix what `overlayctl cluster status` on the manager reports, or try `overlayctl cluster recover`; if its log is " +
 			"lost, run `overlayctl leave --destroy-cluster` there and restore a backup; forwarding continues",
 	},
 	{
-		ID: ClusterNoQuorum, Severity: loss, Check: "managers",
+		ID: ClusterNoQuorum, Severity: loss, Check: CheckManagers,
 		Problem: "{reached} of {voters} managers are reachable, and changes need {needed}: [unheard:if this host has just " +
 			"started, wait until it has found the others; ]repair managers, or run `overlayctl cluster recover` on one that " +
 			"is left if the others are lost for good; forwarding continues",
 	},
-	{ID: ClusterNoLeader, Severity: loss, Check: "managers", Problem: "the managers have no leader at the moment"},
+	{ID: ClusterNoLeader, Severity: loss, Check: CheckManagers, Problem: "the managers have no leader at the moment"},
 	{
-		ID: ClusterTwoManagers, Severity: risk, Check: "managers",
+		ID: ClusterTwoManagers, Severity: risk, Check: CheckManagers,
 		Problem: "with two managers, changes fail if either is lost: promote a third node",
 	},
 	{

@@ -66,7 +66,7 @@ var _ = register([]Entry{
 	{
 		ID:       Resolver,
 		Severity: risk,
-		Check:    "names",
+		Check:    CheckNames,
 		Problem:  "the upstream DNS server {server} drops or delays queries: of {queries} in the last 30 s, {counts}",
 		Effect:   "lookups of outside names in containers are slow",
 		Fix: localCache + "[!cache:look for a limit on queries or packets at that server and on the way to it, as clouds have; " +

@@ -41,7 +41,7 @@ const (
 var _ = register([]Entry{
 	{
 		ID:        StepOnlyLoopback,
-		StepCheck: "interface",
+		StepCheck: CheckInterface,
 		Decision:  "has no interface to send it by",
 		Reason:    "its network namespace has only lo",
 		Fix:       "attach it to a network",
@@ -53,45 +53,45 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepDeviceDown,
-		StepCheck: "interface",
+		StepCheck: CheckInterface,
 		Decision:  dropsWhat,
 		Reason:    "the device {device}[owner: of {owner}] is down",
 	},
 	{
 		ID:        StepNoCarrier,
-		StepCheck: "interface",
+		StepCheck: CheckInterface,
 		Decision:  dropsWhat,
 		Reason:    "the device {device}[owner: of {owner}] has no carrier",
 		Fix:       "see `{enter}ip link show {$device}`, and its other end",
 	},
 	{
 		ID:        StepInterfaceDown,
-		StepCheck: "interface",
+		StepCheck: CheckInterface,
 		Decision:  "its interface {device} passes nothing",
 		Reason:    "it was set down",
 	},
 	{
 		ID:        StepNotAPort,
-		StepCheck: "bridge",
+		StepCheck: CheckBridge,
 		Decision:  dropsWhat,
 		Reason:    "{device}, the veth of {container}, is not a port of the bridge {bridge}",
 	},
 	{
 		ID:        StepNoBridge,
-		StepCheck: "bridge",
+		StepCheck: CheckBridge,
 		Decision:  dropsWhat,
 		Reason:    "the device {device} is not a port of any bridge, and has no address",
 		Fix:       "attach it to the bridge of its network: see `{enter}ip link`",
 	},
 	{
 		ID:        StepPortBlocked,
-		StepCheck: "bridge",
+		StepCheck: CheckBridge,
 		Decision:  dropsWhat,
 		Reason:    "the port {device} of the bridge {bridge} is not forwarding",
 	},
 	{
 		ID:        StepBridge,
-		StepCheck: "bridge",
+		StepCheck: CheckBridge,
 		Decision:  dropsWhat,
 		Reason:    "the bridge {bridge} has {mac} at the port {out}, and the frame does not reach {destination} there",
 		Fix:       "see `{enter}bridge -d link` for the state of the ports, `bridge vlan`, and `bridge fdb`",
@@ -121,13 +121,13 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepTooBig,
-		StepCheck: "size",
+		StepCheck: CheckSize,
 		Decision:  dropsWhat,
 		Reason:    "it has {size} bytes, and the MTU of {device} in {owner} is {mtu}",
 	},
 	{
 		ID:        StepBeyondVeth,
-		StepCheck: "path",
+		StepCheck: CheckPath,
 		Decision:  dropsWhat,
 		Reason:    "it leaves this host intact by the veth {device}, whose other end is down or has a smaller MTU",
 		Fix:       "give the other end of {device} the MTU {mtu}, and set it up; `overlayctl doctor {destination}` measures the path",
@@ -152,7 +152,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepQdiscPings,
-		StepCheck: "loss",
+		StepCheck: CheckLoss,
 		Decision:  "a queue drops full-size pings",
 	},
 	{
@@ -170,7 +170,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepNoProxyEntry,
-		StepCheck: "neighbor",
+		StepCheck: CheckNeighbor,
 		Decision:  dropsWhat,
 		Reason: "the VXLAN device {device} answers from its neighbour table, which has no entry for {destination}; " +
 			"[vteps:its FDB has the VTEPs {vteps}][!vteps:its FDB has no VTEP at all]" +
@@ -179,7 +179,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepNoTunnelNeighbor,
-		StepCheck: "neighbor",
+		StepCheck: CheckNeighbor,
 		Decision:  dropsWhat,
 		Reason: "the VXLAN device {device} has no neighbour entry for {destination}, " +
 			"and no default FDB entry by which to flood the request",
@@ -198,7 +198,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepVTEPSilent,
-		StepCheck: "neighbor",
+		StepCheck: CheckNeighbor,
 		Decision:  "the VTEP does not answer, so {what} is not sent",
 		Reason:    hopSilent,
 	},
@@ -210,13 +210,13 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepTunnelSource,
-		StepCheck: "address",
+		StepCheck: CheckAddress,
 		Decision:  dropsWhat,
 		Reason:    "the VXLAN device sends from {source}, which is not an address of this host",
 	},
 	{
 		ID:        StepTunnelDown,
-		StepCheck: "interface",
+		StepCheck: CheckInterface,
 		Decision:  dropsWhat,
 		Reason:    "the VXLAN device {device} is down",
 	},

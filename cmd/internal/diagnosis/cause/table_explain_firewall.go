@@ -33,7 +33,7 @@ const narrowNoTrack = "delete that rule, or exclude the containers' traffic from
 var _ = register([]Entry{
 	{
 		ID:        StepRule,
-		StepCheck: "firewall",
+		StepCheck: CheckFirewall,
 		Decision:  "its firewall drops {what}",
 		Reason: "[unsure:probably ]{rule}[comment:, with the comment {comment}]" +
 			"[bridge:; br_netfilter passes the frames of the bridge {bridge} to that chain]",
@@ -52,33 +52,33 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepRuleMayDrop,
-		StepCheck: "doubt",
+		StepCheck: CheckDoubt,
 		Decision:  "its firewall may drop {what}",
 		Reason:    "that depends on {rule}[comment:, with the comment {comment}]",
 		Fix:       "see `{enter}{list}`",
 	},
 	{
 		ID:        StepUnderlayRule,
-		StepCheck: "path",
+		StepCheck: CheckPath,
 		Decision:  "its firewall drops [outgoing:outgoing][!outgoing:incoming] VXLAN[reply:, and so the reply]",
 		Reason:    "{rule} matches UDP port {port} [outgoing:to][!outgoing:from] {peer}, and no test packet comes back",
 	},
 	{
 		ID:        StepBridgeRule,
-		StepCheck: "firewall",
+		StepCheck: CheckFirewall,
 		Decision:  dropsWhat,
 		Reason:    "a rule for bridged frames on {bridge} drops it",
 	},
 	{
 		ID:        StepARPRule,
-		StepCheck: "firewall",
+		StepCheck: CheckFirewall,
 		Decision:  dropsWhat,
 		Reason:    "a firewall rule for ARP or ICMPv6 drops it",
 		Fix:       "see `{enter}nft list ruleset`",
 	},
 	{
 		ID:        StepUnknownRule,
-		StepCheck: "firewall",
+		StepCheck: CheckFirewall,
 		Decision:  dropsWhat,
 		Reason:    "netfilter drops it by a rule that explain cannot evaluate, or because conntrack or NAT fails",
 		Fix:       "see `{enter}nft list ruleset`, `iptables-save -c` and `conntrack -S`",
@@ -126,7 +126,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepPolicy,
-		StepCheck: "policy",
+		StepCheck: CheckPolicy,
 		Decision:  "overlayd drops it as policy_{direction}",
 		Reason:    "the {direction} of {container} is isolated by {policies}, and no rule allows {port} {preposition} {peer}",
 		Fix:       "{advice}",

@@ -19,13 +19,13 @@ const (
 var _ = register([]Entry{
 	{
 		ID:        StepDropped,
-		StepCheck: "forward",
+		StepCheck: CheckForward,
 		Decision:  "[hop:neighbour resolution for {hop} fails: ]overlayd drops {what}[reason: as {reason}]",
 		Reason:    "{meaning}",
 	},
 	{
 		ID:        StepHidden,
-		StepCheck: "neighbor",
+		StepCheck: CheckNeighbor,
 		Reason: "no endpoint has the address {destination}; the subnet {subnet} of {network} contains it, " +
 			"and so hides any outside machine that has it[device:; that subnet overlaps this host's route {route} on {device}]",
 		Fix: "check the address with `overlayctl endpoint ls`; if it belongs to an outside machine, " +
@@ -38,13 +38,13 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepUntracked,
-		StepCheck: "pass",
+		StepCheck: CheckPass,
 		Reason:    "{rule} exempts it from conntrack (notrack), so it cannot be masqueraded",
 		Fix:       narrowNoTrack,
 	},
 	{
 		ID:        StepForeignSource,
-		StepCheck: "forward",
+		StepCheck: CheckForward,
 		Decision:  "overlayd drops {what} as source_ip_spoofed",
 		Reason:    "{container} forwards {what} with the source {source}, which is not registered for that container",
 	},
@@ -57,7 +57,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepFaultyTAP,
-		StepCheck: "bridge",
+		StepCheck: CheckBridge,
 		Decision: "it does not get from [inbound:overlayd to the bridge of the network]" +
 			"[!inbound:the bridge of the network to overlayd]",
 	},
@@ -79,14 +79,14 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepNoEgress,
-		StepCheck: "forward",
+		StepCheck: CheckForward,
 		Decision:  "it goes to the gateway {gateway}, and no further",
 		Reason:    "this host has no gateway interface on the network, so there is no egress",
 		Fix:       "see `overlayctl cluster status` on this host, and whether `overlayctl network ls` calls the network internal",
 	},
 	{
 		ID:        StepOtherNetwork,
-		StepCheck: "pass",
+		StepCheck: CheckPass,
 		Decision:  "this host forwards it via {device}, not into the overlay",
 		Reason:    "the sender is not on the {network}",
 		Fix:       "attach both to one network, or publish the port",

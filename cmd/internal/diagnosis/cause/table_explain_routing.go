@@ -48,26 +48,26 @@ const (
 var _ = register([]Entry{
 	{
 		ID:        StepNoRoute,
-		StepCheck: "route",
+		StepCheck: CheckRoute,
 		Decision:  dropsWhat,
 		Reason:    "it has no route to {destination}[down:; {down}]",
 	},
 	{
 		ID:        StepRouteRefused,
-		StepCheck: "route",
+		StepCheck: CheckRoute,
 		Decision:  dropsWhat,
 		Reason:    "a route or a routing rule of the type {type} covers {destination}",
 	},
 	{
 		ID:        StepRouteRefusedInside,
-		StepCheck: "route",
+		StepCheck: CheckRoute,
 		Decision:  "does not send it to {destination}",
 		Reason: "a route of the container [blackhole:throws packets away (blackhole)][prohibit:forbids it (prohibit)]" +
 			"[unreachable:says that it cannot be reached (unreachable)]",
 	},
 	{
 		ID:        StepNoRouteInside,
-		StepCheck: "route",
+		StepCheck: CheckRoute,
 		Decision:  "does not send it to {destination}",
 		Reason:    "the container has no route there",
 		Fix: "attach the container to the network of that address, " +
@@ -75,20 +75,20 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepLookupFails,
-		StepCheck: "route",
+		StepCheck: CheckRoute,
 		Decision:  "[host:this host ]does not send it to {destination}",
 		Reason:    "{error}",
 		Fix:       "see `{enter}ip route get {destination}`[host: there]",
 	},
 	{
 		ID:        StepNoRouteBack,
-		StepCheck: "route",
+		StepCheck: CheckRoute,
 		Decision:  "cannot reply",
 		Reason:    "{error}",
 	},
 	{
 		ID:        StepNoOverlayRoute,
-		StepCheck: "route",
+		StepCheck: CheckRoute,
 		Decision:  "sends it by the default route[failed:, and no reply comes back]",
 		Reason: "this host has no route to the subnet of {destination}, so the packet enters no tunnel" +
 			"[!device:; this host has no VXLAN device][down:; the VXLAN device {device} is down]",
@@ -97,21 +97,21 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepReplyNotTunneled,
-		StepCheck: "route",
+		StepCheck: CheckRoute,
 		Decision:  "sends the reply by {uplink}, outside the tunnel",
 		Reason:    "[route:for {destination}, {route}][!route:that is where its route to {destination} leads]",
 		Fix:       "see `ip route get {destination}`; " + reconfigure,
 	},
 	{
 		ID:        StepNoBlockRoute,
-		StepCheck: "route",
+		StepCheck: CheckRoute,
 		Decision:  "it does not enter the overlay",
 		Reason:    "this host does not know the client's block",
 		Fix:       "see `overlayctl cluster status` and `ip route get {destination}` on this host",
 	},
 	{
 		ID:        StepWrongRoute,
-		StepCheck: "route",
+		StepCheck: CheckRoute,
 		Decision:  sendsAway,
 		Reason:    "[route:for {destination}, {route}][!route:that is where its route to {destination} leads]",
 		Fix: "[!table:see `{enter}ip route get {destination}`]" +
@@ -119,7 +119,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepRuleDiverts,
-		StepCheck: "route",
+		StepCheck: CheckRoute,
 		Decision:  sendsAway,
 		Reason:    "for {destination}, {route}",
 	},
@@ -136,7 +136,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepOtherGateway,
-		StepCheck: "doubt",
+		StepCheck: CheckDoubt,
 		Decision:  "sends it to the gateway {gateway}",
 		Reason:    "the request did not come from there",
 	},
@@ -148,51 +148,51 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepLoop,
-		StepCheck: "route",
+		StepCheck: CheckRoute,
 		Decision:  "gets it again and again",
 		Reason:    "the routes to {destination} form a loop",
 	},
 	{
 		ID:        StepRPFilter,
-		StepCheck: "rp_filter",
+		StepCheck: CheckRPFilter,
 		Decision:  "[who:{who} ]drops {what}",
 		Reason: "it comes in on {device}, [back:the route back to {source} uses {back}, and rp_filter is strict]" +
 			"[!back:there is no route back to {source}, and rp_filter is on]",
 	},
 	{
 		ID:        StepForwardingOff,
-		StepCheck: "forward",
+		StepCheck: CheckForward,
 		Decision:  dropsWhat,
 		Reason:    "IP forwarding is off for {device} (sysctl {key}), and {destination} is not an address of this host",
 	},
 	{
 		ID:        StepNotARouter,
-		StepCheck: "address",
+		StepCheck: CheckAddress,
 		Decision:  dropsWhat,
 		Reason:    "it does not have the address {destination}, and does not forward ({key})",
 	},
 	{
 		ID:        StepOwnSource,
-		StepCheck: "address",
+		StepCheck: CheckAddress,
 		Decision:  dropsWhat,
 		Reason:    "its source {source} is also the address of {device} here",
 	},
 	{
 		ID:        StepDuplicate,
-		StepCheck: "address",
+		StepCheck: CheckAddress,
 		Decision:  "it never leaves",
 		Reason:    "both have the address {address}",
 		Fix:       "remove it here: see `{enter}ip address`",
 	},
 	{
 		ID:        StepDuplicateClient,
-		StepCheck: "route",
+		StepCheck: CheckRoute,
 		Decision:  "keeps it",
 		Reason:    "it has the client's address {address} itself",
 	},
 	{
 		ID:        StepAddressMissing,
-		StepCheck: "address",
+		StepCheck: CheckAddress,
 		Decision:  "the container does not take it",
 		Reason:    "its interface {device} does not have the address {address}",
 		Fix: "[!floating:run `{enter}ip addr add {prefix} dev {$device}`]" +
@@ -206,19 +206,19 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepNoGateway,
-		StepCheck: "bridge",
+		StepCheck: CheckBridge,
 		Decision:  dropsWhat,
 		Reason:    "the bridge {bridge} lacks the address {gateway}, which is the gateway of {container}",
 	},
 	{
 		ID:        StepHopSilent,
-		StepCheck: "neighbor",
+		StepCheck: CheckNeighbor,
 		Decision:  "[what:drops {what}][!what:it does not leave this host]",
 		Reason:    hopSilent,
 	},
 	{
 		ID:        StepGatewaySilent,
-		StepCheck: "neighbor",
+		StepCheck: CheckNeighbor,
 		Decision:  "[what:drops {what}][!what:it does not leave this host]",
 		Reason:    hopSilent,
 	},
@@ -233,33 +233,33 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepDefaultOnLink,
-		StepCheck: "neighbor",
+		StepCheck: CheckNeighbor,
 		Decision:  "[what:drops {what}][!what:it does not leave this host]",
 		Reason:    hopSilent,
 	},
 	{
 		ID:        StepIgnoresRA,
-		StepCheck: "route",
+		StepCheck: CheckRoute,
 		Decision:  dropsWhat,
 		Reason: "it has no route to {destination}; {device} ignores router advertisements, " +
 			"because it forwards and its accept_ra is 1",
 	},
 	{
 		ID:        StepNoBridgeRoute,
-		StepCheck: "route",
+		StepCheck: CheckRoute,
 		Decision:  sendsAway,
 		Reason:    "this host has no route to {subnet} on the bridge {bridge}, so {route}",
 	},
 	{
 		ID:        StepEmptyBridge,
-		StepCheck: "interface",
+		StepCheck: CheckInterface,
 		Decision:  dropsWhat,
 		Reason: "the bridge {device} has no port that is up, " +
 			"and its subnet hides any outside machine with the address {destination}",
 	},
 	{
 		ID:        StepOtherUplink,
-		StepCheck: "answer",
+		StepCheck: CheckAnswer,
 		Decision:  "sends the reply by {device}, but the request came in on {owner}",
 		Reason:    "for {destination}, {route}; a firewall or NAT on that path may drop the reply",
 		Fix: "if the client fails, route the replies through {owner}: by their source with `ip rule`, " +
@@ -267,7 +267,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepReplyCaptured,
-		StepCheck: "answer",
+		StepCheck: CheckAnswer,
 		Decision:  "would send the reply by {device}, but the client connects to an address of {owner}",
 		Reason:    "for {destination}, {route}; a VPN loses such replies, unless the client is behind it or a firewall mark exempts them",
 		Fix: "add --send on this host to watch the client's packets; if they come in on {owner}, route the replies through it: " +
@@ -275,33 +275,33 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepNobodyThere,
-		StepCheck: "neighbor",
+		StepCheck: CheckNeighbor,
 		Decision:  dropsWhat,
 		Reason:    "no device behind {device} has the address {destination}",
 	},
 	{
 		ID:        StepIgnoresARP,
-		StepCheck: "neighbor",
+		StepCheck: CheckNeighbor,
 		Decision:  "does not answer {what}",
 		Reason:    "it has the address {destination}, and the request came in on {device}",
 		Fix:       "see `{enter}sysctl -a -r 'arp_ignore|arp_filter'`, and whether the device has the flag NOARP",
 	},
 	{
 		ID:        StepNeighborTable,
-		StepCheck: "neighbor",
+		StepCheck: CheckNeighbor,
 		Decision:  dropsWhat,
 		Reason:    "{meaning}",
 		Fix:       "raise the sysctls net.ipv4.neigh.default.gc_thresh2 and gc_thresh3",
 	},
 	{
 		ID:        StepWrongMAC,
-		StepCheck: "neighbor",
+		StepCheck: CheckNeighbor,
 		Decision:  dropsWhat,
 		Reason:    "it is for the MAC address {wrong}, but {device} has {mac}",
 	},
 	{
 		ID:        StepStaleNeighbor,
-		StepCheck: "neighbor",
+		StepCheck: CheckNeighbor,
 		Decision:  "sends it to the MAC address {wrong}, but {hop} has {mac}",
 		Reason:    "[static:the container has a static neighbour entry][!static:its neighbour cache entry is stale]",
 		Fix:       "run `{enter}ip neigh del {hop} dev {$device}`",

@@ -41,7 +41,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepSendFails,
-		StepCheck: "send",
+		StepCheck: CheckSend,
 		Decision:  "cannot send {what}",
 		Reason:    "its kernel refuses it",
 		Fix:       "see `{enter}ip route get {destination}` and `{enter}nft list ruleset`",
@@ -60,13 +60,13 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepAcceptQueue,
-		StepCheck: "listen",
+		StepCheck: CheckListen,
 		Decision:  "{who} ignores it",
 		Reason:    "the accept queue of {listener} is full: the server does not accept its connections",
 	},
 	{
 		ID:        StepPortClosed,
-		StepCheck: "listen",
+		StepCheck: CheckListen,
 		Decision:  "{who} refuses it",
 		Reason: "[rule:{rule} redirects {from} to {to}; ]no program listens on port {port} of {destination}" +
 			"[listener:; the server listens only on {listener}][ports:; its open ports are {ports}]",
@@ -154,7 +154,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepForwarderFails,
-		StepCheck: "forward",
+		StepCheck: CheckForward,
 		Decision:  "forwards it to {destination}, and its own connection there fails",
 		Reason:    "the next steps follow that connection",
 	},
@@ -193,7 +193,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepOtherReplicas,
-		StepCheck: "doubt",
+		StepCheck: CheckDoubt,
 		Decision:  "its rules translate {service} to other replicas than {backend}",
 		Reason:    "the hosts disagree on the replicas, as they do just after a change",
 		Fix:       "try again, and compare `overlayctl service ls` on both hosts",
@@ -206,7 +206,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepOtherEndpoints,
-		StepCheck: "doubt",
+		StepCheck: CheckDoubt,
 		Decision:  "translates {service} to other endpoints than {backend}",
 		Reason:    "the Service has a traffic policy, or kube-proxy has not followed a change",
 	},

@@ -37,7 +37,7 @@ const (
 var _ = register([]Entry{
 	{
 		ID:        StepNoReply,
-		StepCheck: "send",
+		StepCheck: CheckSend,
 		Decision:  "a real one [error:failed][silent:got no reply][missing:did not reach its destination]",
 		Reason:    "[error:{error}; ]no drop was seen" + lastSeen + "[answered:; the server has answered, so the reply is lost]",
 		Fix:       "repeat it while `overlayctl capture` runs on both hosts, and `tcpdump -ni any udp` for the underlay",
@@ -52,7 +52,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepServerSilent,
-		StepCheck: "listen",
+		StepCheck: CheckListen,
 		Decision:  "has it on {device}, and no reply was seen",
 		Reason:    "[query:a socket took the query, and ]no drop was seen",
 		Fix: "[query:see the log of the DNS server, and whether it admits this client and reaches its upstream servers]" +
@@ -60,7 +60,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepLeftHost,
-		StepCheck: "path",
+		StepCheck: CheckPath,
 		Decision:  "no reply comes back",
 		Reason: leftWhat + " left this host intact, so it is lost on the way to {destination}, on that host, or on the way back" +
 			"[target:; or nobody has that address]" + ownRoute,
@@ -69,14 +69,14 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepLeftSight,
-		StepCheck: "path",
+		StepCheck: CheckPath,
 		Decision:  "[failed:no reply comes back][!failed:it leaves by {device}]",
 		Reason:    leftWhat + " was last seen on {device}, behind which explain cannot see[route:; {route}]",
 		Fix:       "check that route, and the program or network behind the device: see `{enter}ip -d link show {$device}`",
 	},
 	{
 		ID:        StepIPsec,
-		StepCheck: "path",
+		StepCheck: CheckPath,
 		Decision:  "[reply:the reply enters IPsec][!reply:no reply comes back]",
 		Reason:    "it enters IPsec, where explain cannot follow it",
 		Fix: "check that ESP (IP protocol 50) passes between the hosts, " +
@@ -84,7 +84,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepForwarded,
-		StepCheck: "forward",
+		StepCheck: CheckForward,
 		Decision:  "forwards it to {destination}[failed:, and no reply comes back]",
 		Reason: "it leaves with the source {source}, and no drop was seen[works:; the container's own connection there works]" +
 			"[foreign:; the server has to route its reply through this container]",
@@ -93,14 +93,14 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepNotSeen,
-		StepCheck: "send",
+		StepCheck: CheckSend,
 		Decision:  "it was not seen",
 		Reason:    "no device of this host had it",
 		Fix:       "run `tcpdump -ni any host {source}` while the client tries",
 	},
 	{
 		ID:        StepNoneCame,
-		StepCheck: "path",
+		StepCheck: CheckPath,
 		Decision:  "no packet of the client came within {wait}",
 		Reason:    "if it sent one, that is lost before this host; explain could not inject one, because {error}",
 		Fix:       "repeat this command while the client tries",
@@ -123,28 +123,28 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepNotFollowed,
-		StepCheck: "doubt",
+		StepCheck: CheckDoubt,
 		Decision:  "it may be dropped here",
 		Reason:    "explain cannot judge {what}",
 		Fix:       addSend,
 	},
 	{
 		ID:        StepDatagramLeft,
-		StepCheck: "path",
+		StepCheck: CheckPath,
 		Decision:  "it leaves this host intact",
 		Reason:    "no error came back, and UDP needs no reply",
 		Fix:       "run `tcpdump -ni any host {source}` on {destination} while the client tries",
 	},
 	{
 		ID:        StepReplyLeft,
-		StepCheck: "answer",
+		StepCheck: CheckAnswer,
 		Decision:  "{what} leaves this host intact",
 		Reason:    "if the client does not get it, it is lost on the way from here to {destination}, or on that host",
 		Fix:       "run `tcpdump -ni any host {source}` on {destination} while the client tries",
 	},
 	{
 		ID:        StepReplyUnseen,
-		StepCheck: "answer",
+		StepCheck: CheckAnswer,
 		Decision:  "the reply leaves by {device}, and is not seen on the host",
 		Reason: "the request was seen there" +
 			"[wrong:; it came from the MAC address {mac}, and the reply goes to {wrong}]",
@@ -152,7 +152,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepByGateway,
-		StepCheck: "forward",
+		StepCheck: CheckForward,
 		Decision:  "it goes to the gateway {gateway}",
 		Reason:    "a prediction does not cover what a container forwards",
 	},
@@ -164,33 +164,33 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepFlooded,
-		StepCheck: "forward",
+		StepCheck: CheckForward,
 		Decision:  "overlayd sends it to all hosts of the network",
 		Reason:    "the current owner of {destination} is not registered",
 	},
 	{
 		ID:        StepNoOwner,
-		StepCheck: "forward",
+		StepCheck: CheckForward,
 		Decision:  "no endpoint of {node} is known to have {destination}",
 		Reason:    "the frame goes to the MAC address {mac}",
 	},
 	{
 		ID:        StepNoBlock,
-		StepCheck: "pass",
+		StepCheck: CheckPass,
 		Decision:  "this host asks the network who has {destination}",
 		Reason:    "it has no route to a block with that address",
 		Fix:       "compare the address with the blocks in `ip route`",
 	},
 	{
 		ID:        StepElsewhere,
-		StepCheck: "deliver",
+		StepCheck: CheckDeliver,
 		Decision:  "{container} is on {node}, and this host does not follow it there",
 		Reason:    "this host routes it into the network",
 		Fix:       "repeat explain with that container as TO",
 	},
 	{
 		ID:        StepDockerProxy,
-		StepCheck: "pass",
+		StepCheck: CheckPass,
 		Decision:  "{process} takes it",
 		Reason:    "Docker holds a published port whether or not a server listens behind it",
 		Fix:       "as root on that host, run `overlayctl explain --standalone host {$destination}`",
@@ -203,28 +203,28 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepHostReplies,
-		StepCheck: "send",
+		StepCheck: CheckSend,
 		Decision:  "a real one got a reply from that host",
 		Reason:    "explain did not see what is behind that port",
 		Fix:       "repeat explain with the container as TO",
 	},
 	{
 		ID:        StepContradicted,
-		StepCheck: "send",
+		StepCheck: CheckSend,
 		Decision:  "a real one got a reply nevertheless",
 		Reason:    "the fault may have just ended, or it hits only later packets",
 		Fix:       "repeat the command",
 	},
 	{
 		ID:        StepUnwatched,
-		StepCheck: "send",
+		StepCheck: CheckSend,
 		Decision:  "a real one was sent, and its destination could not be watched",
 		Reason:    "UDP needs no reply" + lastSeen,
 		Fix:       "repeat it while `overlayctl capture` runs on the host of the destination",
 	},
 	{
 		ID:        StepCheckFails,
-		StepCheck: "doubt",
+		StepCheck: CheckDoubt,
 		Decision:  "{what} could not be checked",
 		Reason:    "{error}",
 		Fix:       "repeat the command; if it fails again, see the log of overlayd on that host",
@@ -238,7 +238,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepUnconfirmed,
-		StepCheck: "neighbor",
+		StepCheck: CheckNeighbor,
 		Decision:  "this node knows no endpoint with the address {address}",
 		Reason:    "its replica of the cluster's state may be stale, because no manager has confirmed it: {error}",
 		Fix:       "run `overlayctl doctor` on this node, and check the address with `overlayctl endpoint ls` on a manager",

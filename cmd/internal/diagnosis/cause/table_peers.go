@@ -162,7 +162,7 @@ var _ = register([]Entry{
 	{
 		ID:       Underlay,
 		Severity: loss,
-		Check:    "peer",
+		Check:    CheckPeer,
 		Problem:  "it has no usable route to {peers}[tunnel:, where {tunnel} sends VXLAN]",
 		Effect:   cutOff,
 		Fix:      "add the route, or delete the blackhole, unreachable or prohibit entry: see `ip route` and `ip rule`",

@@ -88,12 +88,27 @@ func TestReferenceFindings(t *testing.T) {
 		case e.Event != "":
 			events += referencetest.Row(id, e.Severity, forReaders(e.Event), fix)
 		case e.Decision != "":
-			explain += referencetest.Row(id, referencetest.Code(cmp.Or(e.StepCheck, e.Check)), forReaders(e.Decision), forReaders(e.Reason), fix)
+			explain += referencetest.Row(id, referencetest.Code(string(cmp.Or(e.StepCheck, e.Check))), forReaders(e.Decision), forReaders(e.Reason), fix)
 		case e.Problem != "":
-			doctor += referencetest.Row(id, referencetest.Code(e.Check), e.Severity, forReaders(e.Problem), fix)
+			doctor += referencetest.Row(id, referencetest.Code(string(e.Check)), e.Severity, forReaders(e.Problem), fix)
 		}
 	}
 	referencetest.Check(t, page, "doctor", doctor)
 	referencetest.Check(t, page, "explain", explain)
 	referencetest.Check(t, page, "events", events)
+}
+
+func TestParsePlace(t *testing.T) {
+	for text, want := range map[string]Place{
+		"container web (10.0.0.2)": {PlaceContainer, "web (10.0.0.2)"},
+		"pod default/db":           {PlacePod, "default/db"},
+		"path to 192.0.2.1":        {PlacePathTo, "192.0.2.1"},
+		"containers":               {Name: "containers"},
+		"":                         {},
+	} {
+		got := ParsePlace(text)
+		if got != want || got.Kind != "" && got.Kind.Named(got.Name) != text {
+			t.Errorf("%q: got %+v, want %+v", text, got, want)
+		}
+	}
 }

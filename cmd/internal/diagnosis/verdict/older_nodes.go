@@ -5,7 +5,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 // Releases before 0.5.0 send steps without Cause and Reply. This file is the only place in explain that reads a sentence.
@@ -28,12 +28,12 @@ func aboutReply(s *overlaydv1.Step) bool {
 // FailLostReply corrects the steps of 0.5.0, which only warns if the reply to a datagram is lost. It reports whether there was such a
 // step. If a real packet got its reply, the warning is an overruled prediction, and stays.
 func FailLostReply(steps []*overlaydv1.Step) (lost bool) {
-	if end := Last(steps); end.GetCheck() == CheckSend && end.Outcome == api.OutcomePasses {
+	if end := Last(steps); cause.HasCheck(end, cause.CheckSend) && end.Outcome == api.OutcomePasses {
 		return false
 	}
 	for _, s := range steps {
 		overruled := strings.HasPrefix(s.Decision, Overruled)
-		aboutSomePackets := s.Check == CheckSize || s.Check == CheckLoss
+		aboutSomePackets := cause.HasCheck(s, cause.CheckSize, cause.CheckLoss)
 		if s.Reply && s.Outcome == api.OutcomeWarns && !overruled && !aboutSomePackets {
 			s.Outcome, lost = api.OutcomeDrops, true
 		}

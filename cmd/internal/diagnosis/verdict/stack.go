@@ -18,9 +18,6 @@ import (
 // The steps in this file check the kernel of a container or host. Their command parameter wraps a command line so that
 // it runs there.
 
-// CheckDoubt marks a step whose outcome is unknown, and after which the walk goes on. A later step may be certain.
-const CheckDoubt = "doubt"
-
 // OnHost is the command parameter for the host itself.
 func OnHost(line string) string { return line }
 

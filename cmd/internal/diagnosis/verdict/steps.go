@@ -5,12 +5,12 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 // Passes returns a step that the packet passes.
-func Passes(check, decision, reason string) *overlaydv1.Step {
-	return &overlaydv1.Step{Check: check, Outcome: api.OutcomePasses, Decision: decision, Reason: reason}
+func Passes(check cause.Check, decision, reason string) *overlaydv1.Step {
+	return &overlaydv1.Step{Check: string(check), Outcome: api.OutcomePasses, Decision: decision, Reason: reason}
 }
 
 // Drops returns the step at which the packet is lost.
@@ -39,8 +39,8 @@ func Amend(s *overlaydv1.Step, id cause.ID, args cause.Args) *overlaydv1.Step {
 func Is(s *overlaydv1.Step, ids ...cause.ID) bool { return slices.ContainsFunc(ids, causeOf(s).Is) }
 
 // As sets the check of a step whose cause occurs in several checks, and returns the step.
-func As(check string, s *overlaydv1.Step) *overlaydv1.Step {
-	s.Check = check
+func As(check cause.Check, s *overlaydv1.Step) *overlaydv1.Step {
+	s.Check = string(check)
 	return s
 }
 
@@ -63,5 +63,5 @@ func Last(steps []*overlaydv1.Step) *overlaydv1.Step {
 // Ended reports whether the last step ends the trace.
 func Ended(steps []*overlaydv1.Step) bool {
 	s := Last(steps)
-	return s.GetOutcome() == api.OutcomeDrops || s.GetOutcome() == api.OutcomeUnknown && s.Check != CheckDoubt
+	return s.GetOutcome() == api.OutcomeDrops || s.GetOutcome() == api.OutcomeUnknown && !cause.HasCheck(s, cause.CheckDoubt)
 }

@@ -6,15 +6,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-)
-
-// Identifiers of checks that change the verdict.
-const (
-	CheckSend      = "send"      // the fate of a real packet, if no other check names its cause
-	CheckSize      = "size"      // full-size packets
-	CheckLoss      = "loss"      // some packets are lost
-	CheckHandshake = "handshake" // the client's ACK
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 // Overruled begins the decision of a predicted drop that a real packet has passed.
@@ -22,7 +14,7 @@ const Overruled = "predicted, but not seen: "
 
 // Sent reports whether a real packet was tried. Older daemons only list sightings.
 func Sent(res *overlaydv1.ExplainResponse) bool {
-	isSend := func(s *overlaydv1.Step) bool { return s.Check == CheckSend }
+	isSend := func(s *overlaydv1.Step) bool { return cause.HasCheck(s, cause.CheckSend) }
 	return res.Sent || len(res.Sightings) > 0 || slices.ContainsFunc(res.Steps, isSend)
 }
 
@@ -36,9 +28,9 @@ func Of(res *overlaydv1.ExplainResponse, where string) string {
 	switch {
 	case Is(end, cause.StepLargePingsLost):
 		text = "It arrives" + where + ", but full-size pings are lost."
-	case end.GetCheck() == CheckSize && end.Observed && end.Outcome != api.OutcomePasses && res.Arrived:
+	case cause.HasCheck(end, cause.CheckSize) && end.Observed && end.Outcome != api.OutcomePasses && res.Arrived:
 		text = "Small packets arrive, but full-size packets are lost. Large transfers hang."
-	case end.GetCheck() == CheckLoss && end.Observed && res.Arrived:
+	case cause.HasCheck(end, cause.CheckLoss) && end.Observed && res.Arrived:
 		text = "It arrives" + where + ", but some packets are lost. Transfers stall or slow down."
 	case unexplained && Is(end, cause.StepNotMasqueraded): // not certain, because the network may have a route back
 		text = "It fails: no reply comes back. The likely cause is that " + end.Node + " does not masquerade it."
@@ -58,14 +50,14 @@ func Of(res *overlaydv1.ExplainResponse, where string) string {
 		text = "It is unknown whether it arrives" + where + "."
 	case res.Outcome != api.OutcomePasses:
 		text = "It arrives" + where + ", but it is unknown whether the connection works."
-	case res.Arrived, end.GetCheck() == CheckSend && end.Outcome == api.OutcomePasses && !res.Sent: // an older daemon got a reply
+	case res.Arrived, cause.HasCheck(end, cause.CheckSend) && end.Outcome == api.OutcomePasses && !res.Sent: // an older daemon got a reply
 		text = "It arrives" + where + "."
 	case len(res.Unchecked) > 0:
 		text = "Nothing that was checked stops it."
 	default:
 		text = "It should arrive" + where + "."
 	}
-	isEarlierLoss := func(s *overlaydv1.Step) bool { return s.Check == CheckLoss && s.Observed && s != end }
+	isEarlierLoss := func(s *overlaydv1.Step) bool { return cause.HasCheck(s, cause.CheckLoss) && s.Observed && s != end }
 	if res.Outcome == api.OutcomePasses && slices.ContainsFunc(res.Steps, isEarlierLoss) {
 		text += " But the first attempt was lost."
 	}

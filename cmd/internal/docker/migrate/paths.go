@@ -7,8 +7,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 const (
@@ -35,7 +36,7 @@ func (m *Migration) examine(ctx context.Context, s *Snapshot) (e Examination) {
 		if err != nil {
 			return Examination{Err: err}
 		}
-		e.Filters = slices.DeleteFunc(res.Findings, func(f *overlaydv1.Finding) bool { return f.Check != "mesh_filter" })
+		e.Filters = slices.DeleteFunc(res.Findings, func(f *overlaydv1.Finding) bool { return !cause.HasCheck(f, cause.MeshFilter) })
 		e.Checked, e.Paths = res.Mesh.GetNodes(), res.Mesh.GetPaths()
 		lost, unknown := judgePaths(s.workingMembers(), e.Paths)
 		if m.Rollback || len(lost)+len(unknown) == 0 {

@@ -8,10 +8,9 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/trace"
-	"github.com/overlayd/overlayd/cmd/internal/netpolicy"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/forward"
 )
 
@@ -100,7 +99,7 @@ func (e *evidence) concludeAnswered(out *overlaydv1.ExplainResponse) {
 	seenAtDestination := e.far.GetFate().GetOutcome() == api.OutcomePasses
 	tracedToOutside := e.outside && !e.blind
 	switch {
-	case out.Outcome == api.OutcomeUnknown && predicted.GetCheck() == "pass":
+	case out.Outcome == api.OutcomeUnknown && cause.HasCheck(predicted, cause.CheckPass):
 		out.Arrived = false
 		e.end(out, verdict.Unknown(cause.StepHostReplies, nil))
 	case out.Outcome == api.OutcomeDrops && !seenAtDestination && !tracedToOutside:
@@ -108,7 +107,7 @@ func (e *evidence) concludeAnswered(out *overlaydv1.ExplainResponse) {
 		e.end(out, verdict.Unknown(cause.StepContradicted, nil))
 	default:
 		overrule(out, predicted)
-		e.end(out, verdict.Passes(verdict.CheckSend, "a real one got its reply", ""))
+		e.end(out, verdict.Passes(cause.CheckSend, "a real one got its reply", ""))
 	}
 }
 
@@ -197,36 +196,36 @@ func confirms(predicted, loss *overlaydv1.Step) bool {
 		return false
 	case predicted.Place == loss.Place:
 		return sameCause(predicted, loss) || loss.KernelReason == ""
-	case verdict.Is(predicted, cause.StepPeerUnreachable) && loss.Check == "firewall": // the rule is this host's own
+	case verdict.Is(predicted, cause.StepPeerUnreachable) && cause.HasCheck(loss, cause.CheckFirewall): // the rule is this host's own
 		return false
 	}
-	return loss.Place == trace.HostName || predicted.Check == "path" && loss.Check == "path"
+	return loss.Place == trace.HostName || cause.HasCheck(predicted, cause.CheckPath) && cause.HasCheck(loss, cause.CheckPath)
 }
 
 // sameCause reports whether a loss is of the predicted kind. To a trace, the rules of a network policy are a firewall.
 func sameCause(predicted, loss *overlaydv1.Step) bool {
-	isRule := predicted.Check == netpolicy.Check || verdict.Is(predicted, cause.StepUnderlayRule)
-	return predicted.Check == loss.Check || isRule && loss.Check == "firewall"
+	isRule := cause.HasCheck(predicted, cause.CheckPolicy) || verdict.Is(predicted, cause.StepUnderlayRule)
+	return cause.CheckOf(predicted) == cause.CheckOf(loss) || isRule && cause.HasCheck(loss, cause.CheckFirewall)
 }
 
 // misdirects reports whether a predicted step sends the frame to the wrong MAC address, so that a loss further on is its effect.
 func misdirects(predicted, loss *overlaydv1.Step, arrived bool) bool {
-	wrong := verdict.Is(predicted, cause.StepStaleNeighbor) && (predicted.Check == "answer") == arrived
-	return wrong && slices.Contains([]string{"forward", "neighbor", "bridge", "address"}, loss.Check)
+	wrong := verdict.Is(predicted, cause.StepStaleNeighbor) && (cause.HasCheck(predicted, cause.CheckAnswer)) == arrived
+	return wrong && cause.HasCheck(loss, cause.CheckForward, cause.CheckNeighbor, cause.CheckBridge, cause.CheckAddress)
 }
 
 // loss returns the step at which the packet or its reply was seen to be lost, or nil.
 func (e *evidence) loss(sightings []*overlaydv1.Sighting) *overlaydv1.Step {
 	for r := forward.NotDropped + 1; r < forward.NumReasons && !e.near.Answered; r++ {
 		if i := slices.IndexFunc(sightings, func(s *overlaydv1.Sighting) bool { return s.Drop == r.String() }); i >= 0 {
-			return verdict.At(sightings[i].Node, sightings[i].Place, dropped("forward", r))[0]
+			return verdict.At(sightings[i].Node, sightings[i].Place, dropped(cause.CheckForward, r))[0]
 		}
 	}
 	if located(&e.near) {
 		return e.near.End
 	}
 	// If the client got a reply, a later attempt has passed. Then only a drop during the handshake counts.
-	if s := e.far.GetFate(); s.GetOutcome() == api.OutcomeDrops && (!e.near.Answered || s.Check == verdict.CheckHandshake) {
+	if s := e.far.GetFate(); s.GetOutcome() == api.OutcomeDrops && (!e.near.Answered || cause.HasCheck(s, cause.CheckHandshake)) {
 		return s
 	}
 	return nil
@@ -238,7 +237,7 @@ func before(steps []*overlaydv1.Step, loss *overlaydv1.Step, arrived bool) []*ov
 	if !arrived {
 		n = slices.IndexFunc(steps, func(s *overlaydv1.Step) bool { return s.Node == loss.Node && s.Place == loss.Place })
 		if n < 0 { // it is lost on a host: at the egress of the first, or the ingress of the last
-			n = slices.IndexFunc(steps, func(s *overlaydv1.Step) bool { return s.Check == "path" || s.Check == "deliver" })
+			n = slices.IndexFunc(steps, func(s *overlaydv1.Step) bool { return cause.HasCheck(s, cause.CheckPath, cause.CheckDeliver) })
 			if i := slices.IndexFunc(steps, func(s *overlaydv1.Step) bool { return s.Node == loss.Node }); i > 0 {
 				n = i
 			}
@@ -247,7 +246,9 @@ func before(steps []*overlaydv1.Step, loss *overlaydv1.Step, arrived bool) []*ov
 			n = len(steps)
 		}
 	}
-	return slices.DeleteFunc(steps[:n], func(s *overlaydv1.Step) bool { return s.Check == "answer" && s.Outcome == api.OutcomePasses })
+	return slices.DeleteFunc(steps[:n], func(s *overlaydv1.Step) bool {
+		return cause.HasCheck(s, cause.CheckAnswer) && s.Outcome == api.OutcomePasses
+	})
 }
 
 // lastSeen returns an unknown step that names the last sighting.

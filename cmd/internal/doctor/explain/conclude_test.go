@@ -10,8 +10,8 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/trace"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 // TestConcludeSilent checks that the loss stays on the path to a host that answers nothing, with the advice for that.
@@ -56,7 +56,7 @@ func TestConcludePolicy(t *testing.T) {
 // TestConclude checks that a real packet overrules the prediction, and that only its destination can tell that it arrives.
 func TestConclude(t *testing.T) {
 	at := func(node, place string, s *overlaydv1.Step) *overlaydv1.Step { return verdict.At(node, place, s)[0] }
-	drop := func(node, place, check string) *overlaydv1.Step {
+	drop := func(node, place string, check cause.Check) *overlaydv1.Step {
 		s := at(node, place, verdict.As(check, verdict.Drops(cause.StepKernel, nil)))
 		s.KernelReason = "SOME_REASON"
 		return s
@@ -79,7 +79,7 @@ func TestConclude(t *testing.T) {
 		"a reply":                   {evidence{near: answered, far: far(true, true, taken)}, false, "passes container web 4 It arrives."},
 		"a reply, against the odds": {evidence{near: answered, far: far(true, true, taken)}, true, "passes container web 4 It arrives."},
 		"the same, an older node":   {evidence{near: answered, far: far(true, false, nil)}, true, "unknown container web 4 It is unknown"},
-		"the ACK is lost":           {evidence{near: answered, far: far(true, true, drop("h2", "container db", verdict.CheckHandshake))}, false, "drops container db 4 It arrives, but"},
+		"the ACK is lost":           {evidence{near: answered, far: far(true, true, drop("h2", "container db", cause.CheckHandshake))}, false, "drops container db 4 It arrives, but"},
 		"no reply": {
 			evidence{near: left, far: far(false, false, nil)}, false, "drops container web 4 It fails: no reply comes back. The cause is unknown.",
 		},

@@ -15,10 +15,10 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/trace"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/forward"
@@ -53,18 +53,19 @@ func (w *walk) cross(ctx context.Context, host Host, d *vtep.Departure) {
 	carried := underlay(&path, heard, err == nil, d.Sealed)
 	w.silent = err != nil
 	switch {
-	case carried.Check == "path" && carried.Outcome == api.OutcomeWarns: // there is no way back
+	case cause.HasCheck(carried, cause.CheckPath) && carried.Outcome == api.OutcomeWarns: // there is no way back
 		carried.Outcome, carried.Reply = api.OutcomeDrops, true
 	case carried.Outcome == api.OutcomePasses && !probesReturn:
 		w.unchecked = append(w.unchecked, "the underlay, because no test packets were exchanged")
 	}
-	if to := cmp.Or(path.Remote, peer); w.silent && path.Why == "" && carried.Check == "path" && carried.Outcome != api.OutcomePasses {
+	pathFails := cause.HasCheck(carried, cause.CheckPath) && carried.Outcome != api.OutcomePasses
+	if to := cmp.Or(path.Remote, peer); w.silent && path.Why == "" && pathFails {
 		if way, err := trace.RouteOf(path.Local, to, ""); err == nil { // otherwise the step says that there is no route
 			carried = unreached(carried, way, w.peerName(peer), cmp.Or(path.Local, d.Source))
 		}
 	}
 	w.addPathKind(&path)
-	verdict.At(w.self(), "path to "+w.peerName(peer), carried)
+	verdict.At(w.self(), cause.PlacePathTo.Named(w.peerName(peer)), carried)
 	if !probesReturn && verdict.Is(carried, cause.StepPeerUnreachable) {
 		far := res.GetFirewall()
 		if far != nil {
@@ -97,7 +98,7 @@ func (w *walk) addPathKind(p *vtep.PathStatus) {
 	case p.TLS:
 		decision = "the path is the TLS connection between the two nodes"
 	}
-	w.here("path to "+w.peerName(p.Peer), verdict.Passes("relay", decision, p.Why))
+	w.here(cause.PlacePathTo.Named(w.peerName(p.Peer)), verdict.Passes("relay", decision, p.Why))
 }
 
 // askArrival asks the node of the peer what it does with the datagram. n is nil if the peer has no node.
@@ -149,7 +150,7 @@ func unreached(s *overlaydv1.Step, way *trace.RouteChoice, peer string, local ne
 	if way.Unresolved {
 		id, args := way.Unanswered()
 		args["enter"] = ""
-		return verdict.As("path", verdict.Drops(id, args))
+		return verdict.As(cause.CheckPath, verdict.Drops(id, args))
 	}
 	return verdict.Amend(s, cause.ID(s.Cause), cause.Args{"route": way, "peer": peer, "local": local})
 }
@@ -160,12 +161,12 @@ func (w *walk) returns(host Host, reply *peerv1.ArriveRequest) *overlaydv1.Step 
 	source, _ := netip.ParseAddr(reply.Source) // an invalid one is unknown to the VTEP
 	switch a, err := host.Arrive(network, id, source, reply.Datagram, reply.Sealed); {
 	case err != nil:
-		return unchecked("answer", "the reply", err)
+		return unchecked(cause.CheckAnswer, "the reply", err)
 	case a.Reason != forward.NotDropped:
-		s := verdict.As("answer", verdict.Drops(cause.StepDropped, dropArgs("the reply", a.Reason)))
+		s := verdict.As(cause.CheckAnswer, verdict.Drops(cause.StepDropped, dropArgs("the reply", a.Reason)))
 		return verdict.OfReply(s)
 	}
-	return verdict.Passes("answer", "the reply comes back the same way", "")
+	return verdict.Passes(cause.CheckAnswer, "the reply comes back the same way", "")
 }
 
 // Arrives implements controlplane.Explainer.
@@ -278,7 +279,7 @@ func underlay(p *vtep.PathStatus, heard, asked, sealed bool) *overlaydv1.Step {
 	case tested && largeLost:
 		return verdict.Warns(cause.StepLargeVXLANEaten, nil)
 	case tested:
-		return verdict.Passes("path", "the underlay carries it", "test packets came back just now, and "+size)
+		return verdict.Passes(cause.CheckPath, "the underlay carries it", "test packets came back just now, and "+size)
 	case heard && probed:
 		s := verdict.Warns(cause.StepOneWay, nil)
 		s.Reply = true
@@ -288,5 +289,5 @@ func underlay(p *vtep.PathStatus, heard, asked, sealed bool) *overlaydv1.Step {
 	case probed && (asked || !reachable):
 		return verdict.Drops(cause.StepProbesLost, nil)
 	}
-	return verdict.Passes("path", "the underlay carries it, as far as is known", size)
+	return verdict.Passes(cause.CheckPath, "the underlay carries it, as far as is known", size)
 }

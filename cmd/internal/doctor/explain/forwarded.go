@@ -11,9 +11,9 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/trace"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/vtep"
 )
 
@@ -83,7 +83,7 @@ func (e *evidence) concludeForwarded(out *overlaydv1.ExplainResponse, loss *over
 		e.end(out, loss)
 		return
 	case e.near.Answered:
-		e.end(out, verdict.Passes(verdict.CheckSend, "a real one got its reply", ""))
+		e.end(out, verdict.Passes(cause.CheckSend, "a real one got its reply", ""))
 	case far.GetOutcome() == api.OutcomeUnknown, far != nil && !failed:
 		e.end(out, far)
 	default:

@@ -15,8 +15,8 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/loop"
@@ -67,7 +67,7 @@ func (x *Explainer) Inspect(ctx context.Context) (out []*overlaydv1.Finding) {
 			c := cause.Of(s).With(cause.Args{"where": x.container(e) + ", " + s.Place}) // keeps the findings of containers apart
 			out = append(out, &overlaydv1.Finding{
 				Weight:    api.WeightRisk,
-				Check:     "container_" + s.Check,
+				Check:     string(cause.CheckOf(s).InContainer()),
 				Network:   t.Network(e.Network).GetName(),
 				Cause:     s.Cause,
 				Arguments: c.Args,
@@ -93,7 +93,7 @@ func (x *Explainer) inspect(host Host, e *statev1.Endpoint, others []*statev1.En
 	in := &inspection{host: host, network: network, id: id, endpoint: e, others: others}
 	// A packet to any port shows whether the interface works, and which servers listen.
 	a, s := in.arrive(others[0], 1)
-	if s == nil || s.Check == "interface" || s.Check == "address" {
+	if s == nil || cause.HasCheck(s, cause.CheckInterface, cause.CheckAddress) {
 		return s
 	}
 	if s := in.sendingFault(); s != nil {

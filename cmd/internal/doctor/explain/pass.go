@@ -18,9 +18,9 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/trace"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/kernel/holders"
@@ -37,7 +37,7 @@ import (
 func (w *walk) pass(ctx context.Context, host Host, device string, p vtep.Packet) {
 	r, err := host.Pass(device, p)
 	if err != nil {
-		w.inRoutes(unchecked("pass", "the way through this host", err))
+		w.inRoutes(unchecked(cause.CheckPass, "the way through this host", err))
 		return
 	}
 	continues := w.checkPassage(device, p, r)
@@ -105,7 +105,7 @@ func (w *walk) droppedOrUnrouted(p vtep.Packet, r *vtep.Passage) *overlaydv1.Ste
 	case r.Dropped && r.Reason != forward.NotDropped:
 		return droppedOnHost(r.Reason, r.Stack.Request.NoTrack)
 	case r.Dropped:
-		return verdict.As("pass", verdict.Drops(cause.StepDropped, cause.Args{"what": "it", "meaning": r.Rule}))
+		return verdict.As(cause.CheckPass, verdict.Drops(cause.StepDropped, cause.Args{"what": "it", "meaning": r.Rule}))
 	case errors.Is(r.NoWay, unix.EHOSTUNREACH) && w.routedTo(p, "") != nil:
 		return lost(&vtep.NoPodError{Address: p.Dst})
 	case r.NoWay != nil:
@@ -167,7 +167,7 @@ func (w *walk) passOn(ctx context.Context, host Host, device string, p vtep.Pack
 	}
 	forwards := "this host forwards it via " + r.Way.Device
 	if to := w.attached(r.Endpoint); to != nil {
-		w.inRoutes(verdict.Passes("pass", forwards, fmt.Sprintf("%s has the address %v there", w.container(to), p.Dst)))
+		w.inRoutes(verdict.Passes(cause.CheckPass, forwards, fmt.Sprintf("%s has the address %v there", w.container(to), p.Dst)))
 		w.hand(host, to, p.Bytes(0), true)
 		return
 	}
@@ -178,7 +178,7 @@ func (w *walk) passOn(ctx context.Context, host Host, device string, p vtep.Pack
 	// Only the host where a packet starts asks the next one, so that no loop can form.
 	startsHere := device != "" || r.Stack.Request.Packet.FromLocal
 	if n := w.node(p.Dst); n != nil && n.Name != w.self() && startsHere {
-		w.inRoutes(verdict.Passes("pass", forwards, fmt.Sprintf("%v is an address of %s", p.Dst, n.Name)))
+		w.inRoutes(verdict.Passes(cause.CheckPass, forwards, fmt.Sprintf("%v is an address of %s", p.Dst, n.Name)))
 		w.enter(ctx, n, p)
 		return
 	}
@@ -187,7 +187,7 @@ func (w *walk) passOn(ctx context.Context, host Host, device string, p vtep.Pack
 
 // leaveCluster ends the trace of a packet whose destination is outside of the cluster. source is its address after SNAT, if known.
 func (w *walk) leaveCluster(p vtep.Packet, r *vtep.Passage, source netip.Addr) {
-	out := verdict.Passes("pass", "", "the destination is outside of the cluster, so the trace ends here")
+	out := verdict.Passes(cause.CheckPass, "", "the destination is outside of the cluster, so the trace ends here")
 	w.egress = &egress{step: out, device: r.Way.Device}
 	w.egress.from(source)
 	way, err := trace.RouteOf(netip.Addr{}, p.Dst, "")
@@ -249,7 +249,7 @@ func notRouted(err error, to netip.Addr) *overlaydv1.Step {
 			maps.Copy(args, more)
 		}
 	}
-	return verdict.As("pass", verdict.Drops(id, args))
+	return verdict.As(cause.CheckPass, verdict.Drops(id, args))
 }
 
 // diverted returns the step at which a routing rule, such as a VPN's, takes a packet for a container away from it. That is the reply
@@ -326,7 +326,7 @@ func taken(r *vtep.Passage, to netip.AddrPort) *overlaydv1.Step {
 		}
 		return verdict.Unknown(cause.StepDockerProxy, cause.Args{"process": names[0], "destination": target})
 	}
-	return verdict.Passes("pass", "this host takes it", fmt.Sprintf("%v is its own address", p.Dst))
+	return verdict.Passes(cause.CheckPass, "this host takes it", fmt.Sprintf("%v is its own address", p.Dst))
 }
 
 // enter continues the trace on node n, where the packet arrives from outside the overlay.
@@ -368,7 +368,7 @@ func (w *walk) onward(ctx context.Context, host Host, gateway, to *statev1.Endpo
 	network, id, _ := w.Directory.InVTEP(gateway)
 	leg := &walk{Explainer: w.Explainer, req: w.req, from: gateway, to: to, steps: w.steps, unchecked: w.unchecked, client: w.client}
 	if d, err := host.Depart(network, id, p); err != nil {
-		leg.here(w.place(to), unchecked("forward", "the way into the network", err))
+		leg.here(w.place(to), unchecked(cause.CheckForward, "the way into the network", err))
 	} else {
 		leg.here(w.container(gateway), leave(d, p)...)
 		if !leg.over() {
@@ -394,7 +394,7 @@ func (w *walk) hand(host Host, to *statev1.Endpoint, packet []byte, routed bool)
 	}
 	var a vtep.Arrival
 	if err := host.Deliver(&a, network, id, packet); err != nil {
-		w.here(place, unchecked("deliver", "delivery to the container", err))
+		w.here(place, unchecked(cause.CheckDeliver, "delivery to the container", err))
 		return
 	}
 	steps, reply := receive(host, network, id, &a, routed)
@@ -404,6 +404,6 @@ func (w *walk) hand(host Host, to *statev1.Endpoint, packet []byte, routed bool)
 		if routed { // the steps of the host cover its further way
 			decision = "sends the reply back to this host"
 		}
-		w.here(place, verdict.Passes("answer", decision, ""))
+		w.here(place, verdict.Passes(cause.CheckAnswer, decision, ""))
 	}
 }

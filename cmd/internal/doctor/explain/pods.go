@@ -112,7 +112,7 @@ func (w *walk) proxy(host Host, service netip.AddrPort, p vtep.Packet) {
 	var step *overlaydv1.Step
 	switch r, err := host.Pass(device, p); {
 	case err != nil:
-		step = unchecked(verdict.CheckDoubt, "its rules", err)
+		step = unchecked(cause.CheckDoubt, "its rules", err)
 	case slices.Contains(r.Stack.Request.Targets, backend):
 		step = verdict.Passes("service", fmt.Sprintf("translates the ClusterIP %v to %v", service, backend),
 			fmt.Sprintf("that is 1 of %d endpoints that get new connections", distinct(r.Stack.Request.Targets)))
@@ -149,7 +149,7 @@ func (w *walk) routedTo(p vtep.Packet, device string) *statev1.Endpoint {
 // forward follows a packet that this host routes on a routed network.
 func (w *walk) forward(ctx context.Context, host Host, to *statev1.Endpoint, p vtep.Packet, r *vtep.Passage) {
 	self, _ := w.Cluster.Self()
-	step := verdict.Passes("pass", "this host routes it by "+r.Way.Device, fmt.Sprintf("%v is on %s", p.Dst, w.nodeName(to.Node)))
+	step := verdict.Passes(cause.CheckPass, "this host routes it by "+r.Way.Device, fmt.Sprintf("%v is on %s", p.Dst, w.nodeName(to.Node)))
 	if r.Own {
 		step.Decision += fmt.Sprintf(", masqueraded as %v", p.Src)
 	}
@@ -173,7 +173,7 @@ func (x *Explainer) receivePod(host Host, pod *statev1.Endpoint, a *vtep.Arrival
 	switch r, err := host.Pass(fmt.Sprint(convert.RoutedDevice, x.Cluster.Tables().Network(pod.Network).GetVni()), a.Packet); {
 	case a.Container.Lost != nil:
 	case err != nil:
-		steps = append(steps, unchecked(verdict.CheckDoubt, "its rules", err))
+		steps = append(steps, unchecked(cause.CheckDoubt, "its rules", err))
 	case r.NoWay != nil:
 		steps = append(steps, notRouted(r.NoWay, a.Packet.Dst))
 	default:
@@ -194,7 +194,7 @@ func (x *Explainer) receivePod(host Host, pod *statev1.Endpoint, a *vtep.Arrival
 	reply := replyTo(a.Packet)
 	d, err := host.Depart(network, id, reply)
 	if err != nil {
-		return append(steps, verdict.At("", "this host", unchecked("answer", "the reply", err))...), nil
+		return append(steps, verdict.At("", "this host", unchecked(cause.CheckAnswer, "the reply", err))...), nil
 	}
 	s := verdict.Last(leave(d, reply))
 	if s.Outcome == api.OutcomePasses && d.Outgoing != nil {
@@ -202,6 +202,6 @@ func (x *Explainer) receivePod(host Host, pod *statev1.Endpoint, a *vtep.Arrival
 	} else if s.Outcome == api.OutcomePasses {
 		s = verdict.Drops(cause.StepNoBlockRoute, cause.Args{"destination": reply.Dst})
 	}
-	s.Check, s.Decision = "answer", "the reply goes wrong: "+s.Decision
+	s.Check, s.Decision = string(cause.CheckAnswer), "the reply goes wrong: "+s.Decision
 	return append(steps, verdict.At("", "this host", verdict.OfReply(s))...), nil
 }

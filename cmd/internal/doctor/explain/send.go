@@ -13,10 +13,10 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/trace"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/vtep"
@@ -270,7 +270,7 @@ func (x *Explainer) Watches(ctx context.Context, req *peerv1.WatchRequest, seen 
 	if located(&fate) || verdict.Is(fate.End, cause.StepServerSilent) {
 		res.Fate = fate.End
 	} else if fate.Arrived && !o.Blind() {
-		res.Fate = verdict.Passes("deliver", "takes a real one", "")
+		res.Fate = verdict.Passes(cause.CheckDeliver, "takes a real one", "")
 		res.Fate.Place, res.Fate.Observed = x.container(to), true
 	}
 	switch {

@@ -8,7 +8,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/vtep"
 )
@@ -24,7 +24,7 @@ func receive(host Host, network, id string, a *vtep.Arrival, routed bool) ([]*ov
 	reply := replyTo(p)
 	d, err := host.Depart(network, id, reply)
 	if err != nil {
-		return append(steps, unchecked("answer", "its reply", err)), nil
+		return append(steps, unchecked(cause.CheckAnswer, "its reply", err)), nil
 	}
 	s := verdict.Last(leave(d, reply))
 	switch {
@@ -34,7 +34,7 @@ func receive(host Host, network, id string, a *vtep.Arrival, routed bool) ([]*ov
 	case d.Way.Here:
 		s = verdict.Drops(cause.StepDuplicateClient, cause.Args{"address": p.Src, "enter": d.Container.Command("")})
 	case d.Reason != forward.NotDropped && d.Reason != forward.DestinationLocal:
-		s = dropped("forward", d.Reason)
+		s = dropped(cause.CheckForward, d.Reason)
 	case !routed && d.Way.NextHop != reply.Dst && !strings.HasPrefix(d.Way.Device, convert.RoutedDevice):
 		s = verdict.Unknown(cause.StepOtherGateway, cause.Args{
 			"gateway": d.Way.NextHop, "destination": reply.Dst, "enter": d.Container.Command(""),
@@ -42,7 +42,7 @@ func receive(host Host, network, id string, a *vtep.Arrival, routed bool) ([]*ov
 	default:
 		return steps, d
 	}
-	s.Check, s.Decision = "answer", "the reply goes wrong: "+s.Decision
+	s.Check, s.Decision = string(cause.CheckAnswer), "the reply goes wrong: "+s.Decision
 	return append(steps, verdict.OfReply(s)), nil
 }
 

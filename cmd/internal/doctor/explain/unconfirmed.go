@@ -1,7 +1,6 @@
 package explain
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -9,7 +8,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 // confirmTime is how long a manager has to confirm this node's replica.
@@ -36,7 +35,7 @@ func doubtAbsence(out *overlaydv1.ExplainResponse, node string, confirm func() e
 	if err == nil {
 		return
 	}
-	address := cmp.Or(end.Arguments["gateway"], end.Arguments["destination"])
+	address := cause.Of(end).NextHop()
 	end = verdict.Amend(end, cause.StepUnconfirmed, cause.Args{"address": address, "error": err})
 	end.Outcome = api.OutcomeUnknown
 	out.Steps[len(out.Steps)-1] = end

@@ -12,9 +12,9 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/internal/policy"
@@ -79,11 +79,11 @@ func (x *Explainer) container(e *statev1.Endpoint) string {
 	case outside(e):
 		return "outside"
 	case pods.Is(e):
-		return "pod " + e.Name
+		return cause.PlacePod.Named(e.Name)
 	case isHost(e):
 		return "this host's port"
 	}
-	return "container " + convert.Title(e)
+	return cause.PlaceContainer.Named(convert.Title(e))
 }
 
 // isHost reports whether an endpoint is a host's own interface on a network.
@@ -266,7 +266,7 @@ func (w *walk) carry(ctx context.Context, host Host, network string, d *vtep.Dep
 func (w *walk) bridged(ctx context.Context, host Host, network string, d *vtep.Departure) {
 	step := func(s *overlaydv1.Step) { w.here("network "+network, s) }
 	if d.Reason != forward.NotDropped && d.Reason != forward.DestinationLocal {
-		step(dropped("forward", d.Reason))
+		step(dropped(cause.CheckForward, d.Reason))
 		return
 	}
 	nextHop := w.resolveNextHop(d)
@@ -308,7 +308,7 @@ func (w *walk) resolveNextHop(d *vtep.Departure) *statev1.Endpoint {
 func (w *walk) bridgedLocally(ctx context.Context, host Host, network string, d *vtep.Departure, nextHop *statev1.Endpoint) {
 	step := func(s *overlaydv1.Step) { w.here("network "+network, s) }
 	toHost := func(why string) {
-		step(verdict.Passes("forward", "the bridge of the network hands it to this host", why))
+		step(verdict.Passes(cause.CheckForward, "the bridge of the network hands it to this host", why))
 		if p, err := vtep.ParsePacket(d.Packet); err == nil {
 			w.pass(ctx, host, d.HostPort, p)
 		}
@@ -316,10 +316,11 @@ func (w *walk) bridgedLocally(ctx context.Context, host Host, network string, d 
 	isDestination := nextHop != nil && nextHop.Id == w.to.Id
 	switch {
 	case pods.Is(w.to), isDestination && d.Here != "":
-		step(verdict.Passes("forward", "the bridge of the network delivers it on this host", fmt.Sprintf("%v is here", d.Way.NextHop)))
+		step(verdict.Passes(cause.CheckForward, "the bridge of the network delivers it on this host",
+			fmt.Sprintf("%v is here", d.Way.NextHop)))
 		w.hand(host, w.to, d.Packet, false)
 	case nextHop == nil && vtep.IsResolver(d.Way.NextHop):
-		step(verdict.Passes("forward", "the bridge of the network takes it", "that is the address of overlayd's DNS server"))
+		step(verdict.Passes(cause.CheckForward, "the bridge of the network takes it", "that is the address of overlayd's DNS server"))
 		w.unchecked = append(w.unchecked, "whether that server answers; `overlayctl doctor` reports an upstream server that does not")
 	case nextHop == nil && d.HostPort != "":
 		toHost(fmt.Sprintf("the host routes for the network's gateway %v", d.Way.NextHop))
@@ -346,7 +347,7 @@ func (w *walk) bridgedToPeer(network string, d *vtep.Departure) {
 		step(verdict.Unknown(cause.StepNoOwner, cause.Args{"node": peer, "destination": w.to.Ips[0], "mac": d.MAC}))
 		return
 	}
-	step(verdict.Passes("forward", "overlayd sends it to "+peer, fmt.Sprintf("%v is registered there", d.Way.NextHop)))
+	step(verdict.Passes(cause.CheckForward, "overlayd sends it to "+peer, fmt.Sprintf("%v is registered there", d.Way.NextHop)))
 	if d.LargeReason != forward.NotDropped {
 		step(verdict.Warns(cause.StepLargeUnfit, cause.Args{"size": d.Largest, "peer": peer}))
 	}

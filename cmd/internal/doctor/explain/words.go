@@ -14,7 +14,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/trace"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/netfilter/firewall"
@@ -24,7 +24,7 @@ import (
 )
 
 // unchecked returns the step for a check that has failed itself.
-func unchecked(check, what string, err error) *overlaydv1.Step {
+func unchecked(check cause.Check, what string, err error) *overlaydv1.Step {
 	return verdict.As(check, verdict.Unknown(cause.StepCheckFails, cause.Args{"what": what, "error": err}))
 }
 
@@ -45,13 +45,13 @@ func lost(err error) *overlaydv1.Step {
 }
 
 // dropped returns the step for a packet that overlayd drops.
-func dropped(check string, r forward.DropReason) *overlaydv1.Step {
+func dropped(check cause.Check, r forward.DropReason) *overlaydv1.Step {
 	return verdict.As(check, verdict.Drops(cause.StepDropped, dropArgs("it", r)))
 }
 
 // droppedOnHost returns the step for a drop by one of overlayd's rules. noTrack may be nil.
 func droppedOnHost(r forward.DropReason, noTrack *firewall.Rule) *overlaydv1.Step {
-	s := dropped("pass", r)
+	s := dropped(cause.CheckPass, r)
 	if r != forward.ConntrackInvalid || noTrack == nil {
 		return s
 	}
@@ -88,7 +88,7 @@ func leave(d *vtep.Departure, p vtep.Packet) []*overlaydv1.Step {
 		return []*overlaydv1.Step{noRoute(d, p.Dst)}
 	}
 	if d.Way.Here {
-		return []*overlaydv1.Step{verdict.Passes("route", "the container keeps it", fmt.Sprintf("%v is its own address", p.Dst))}
+		return []*overlaydv1.Step{verdict.Passes(cause.CheckRoute, "the container keeps it", fmt.Sprintf("%v is its own address", p.Dst))}
 	}
 	decision := fmt.Sprintf("sends it from %v by %s", d.Way.Src, d.Way.Device)
 	if d.Way.Device != c.Inside.Interface && d.Way.Device != c.Master {
@@ -96,9 +96,9 @@ func leave(d *vtep.Departure, p vtep.Packet) []*overlaydv1.Step {
 			return []*overlaydv1.Step{strays(d, p.Dst)}
 		}
 		reason := "that leads to " + cmp.Or(d.HostDevice, "another network") + " on this host"
-		return []*overlaydv1.Step{verdict.Passes("route", decision, reason)}
+		return []*overlaydv1.Step{verdict.Passes(cause.CheckRoute, decision, reason)}
 	}
-	sends := verdict.Passes("route", decision, fmt.Sprintf("%v is on the same network", p.Dst))
+	sends := verdict.Passes(cause.CheckRoute, decision, fmt.Sprintf("%v is on the same network", p.Dst))
 	if d.Way.NextHop != p.Dst {
 		sends.Reason = fmt.Sprintf("the route to %v leads to the gateway %v", p.Dst, d.Way.NextHop)
 	}
@@ -114,7 +114,7 @@ func leave(d *vtep.Departure, p vtep.Packet) []*overlaydv1.Step {
 			id = cause.StepHidden
 			args["destination"], args["subnet"], args["network"] = p.Dst, c.Attached.Addresses[i].Masked(), "the network on "+d.Way.Device
 		}
-		return append(steps, verdict.As("neighbor", verdict.Drops(id, args)))
+		return append(steps, verdict.As(cause.CheckNeighbor, verdict.Drops(id, args)))
 	case !d.Owner.IsZero() && d.MAC != d.Owner:
 		return append(steps, verdict.Drops(cause.StepStaleNeighbor, cause.Args{
 			"wrong": d.MAC, "mac": d.Owner, "hop": d.Way.NextHop, "static": d.Way.Stated, "device": d.Way.Device, "enter": c.Command(""),
@@ -178,9 +178,9 @@ func deliver(a *vtep.Arrival) []*overlaydv1.Step {
 		return append(steps, verdict.Redirected(verdict.Unheard("the container", after, a.Stack.Listeners),
 			netip.AddrPortFrom(p.Dst, p.DstPort), netip.AddrPortFrom(after.Dst, after.DstPort), a.Stack.DNAT, c.Command))
 	case p.Protocol == header.ProtoICMP:
-		return append(steps, verdict.Passes("deliver", "gets it", ""))
+		return append(steps, verdict.Passes(cause.CheckDeliver, "gets it", ""))
 	}
-	return append(steps, verdict.Passes("deliver", "gets it", fmt.Sprintf("a program listens on port %d", after.DstPort)))
+	return append(steps, verdict.Passes(cause.CheckDeliver, "gets it", fmt.Sprintf("a program listens on port %d", after.DstPort)))
 }
 
 // translated returns the step for a packet that the container's own DNAT rule redirects.

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
 )
 
@@ -89,8 +90,6 @@ func standsFor(traced, other *facts.Attempts) bool {
 		return false
 	}
 	alike := traced.Server == other.Server && traced.Protocol == other.Protocol && traced.Worst() == other.Worst()
-	inClient := !traced.Inbound && traced.Trace.End.GetPlace() == placeName(traced.Container)
+	inClient := !traced.Inbound && traced.Trace.End.GetPlace() == cause.PlaceContainer.Named(traced.Container)
 	return alike && traced.Inbound == other.Inbound && !inClient
 }
-
-func placeName(container string) string { return "container " + container }

@@ -7,11 +7,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/trace"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 const (
@@ -91,7 +92,7 @@ func (s Site) places(chosen []*facts.Attempts, focus *facts.Focus) (places []tra
 		if !wanted || n.Path == "" || n.Role == facts.Network {
 			continue
 		}
-		name := placeName(n.Name)
+		name := cause.PlaceContainer.Named(n.Name)
 		if n.Role == facts.Overlay {
 			name = "overlay network " + n.Name
 		}
@@ -175,7 +176,7 @@ func fromExplanation(res *overlaydv1.ExplainResponse) *facts.Trace {
 	t := &facts.Trace{End: verdict.Last(res.Steps), Arrived: res.Arrived}
 	t.Located = res.Outcome == api.OutcomeDrops && t.End.Outcome == api.OutcomeDrops
 	t.Answered = slices.ContainsFunc(res.Steps, func(s *overlaydv1.Step) bool {
-		return s.Check == verdict.CheckSend && s.Outcome == api.OutcomePasses && s.Observed
+		return cause.HasCheck(s, cause.CheckSend) && s.Outcome == api.OutcomePasses && s.Observed
 	})
 	return t
 }

@@ -4,32 +4,26 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 // IsAboutAttempts reports whether a finding has only failing attempts and their place, and no cause that a rule knows.
 func IsAboutAttempts(f *overlaydv1.Finding) bool {
 	id := cause.Of(f).ID
-	return f.Check == Unanswered || id.Is(cause.Attempts) || id.Is(cause.Lookups)
-}
-
-// InContainer reports whether a place of a trace is a container or a pod.
-func InContainer(place string) bool {
-	return strings.HasPrefix(place, "container ") || strings.HasPrefix(place, "pod ")
+	return cause.HasCheck(f, cause.Unanswered) || id.Is(cause.Attempts) || id.Is(cause.Lookups)
 }
 
 // OfContainer reports whether a rule has found a fault in or at single containers.
 func OfContainer(f *overlaydv1.Finding) bool {
-	where := f.Arguments["where"]
-	return InContainer(where) || strings.HasPrefix(f.Check, "container_") || cause.Of(f).ID.Is(cause.SplitData)
+	found := cause.Of(f)
+	return found.Where().IsContainer() || cause.CheckOf(f).OfContainer() || found.ID.Is(cause.SplitData)
 }
 
 // OutcomeText words a key of Attempts.outcomes, so that it can follow a number.
@@ -45,7 +39,7 @@ func OutcomeText(outcome string) string {
 
 // moveToPlace gives a finding about attempts to the node on which they end.
 func moveToPlace(f *overlaydv1.Finding) {
-	if node := f.Arguments["node"]; node != "" && IsAboutAttempts(f) {
+	if node := cause.Of(f).Node(); node != "" && IsAboutAttempts(f) {
 		f.SeenBy, f.Node = []string{f.Node}, node
 	}
 }
@@ -62,7 +56,7 @@ func withoutAnswered(all []*overlaydv1.Finding) []*overlaydv1.Finding {
 	// One that has a place may account for one that has none.
 	attempts := slices.DeleteFunc(slices.Clone(all), func(f *overlaydv1.Finding) bool { return !IsAboutAttempts(f) })
 	slices.SortStableFunc(attempts, func(a, b *overlaydv1.Finding) int {
-		return cmp.Or(cmp.Compare(precisionOf(b), precisionOf(a)), cmp.Compare(b.Arguments["step"], a.Arguments["step"]))
+		return cmp.Or(cmp.Compare(precisionOf(b), precisionOf(a)), cmp.Compare(cause.Of(b).LastStep(), cause.Of(a).LastStep()))
 	})
 	merged := map[*overlaydv1.Finding]bool{}
 	for _, f := range attempts {
@@ -92,7 +86,7 @@ const (
 )
 
 func precisionOf(f *overlaydv1.Finding) precision {
-	step := cause.ID(f.Arguments["step"])
+	step := cause.Of(f).LastStep()
 	switch {
 	case step == "", step.Is(cause.StepNoReply), step.Is(cause.StepNotFollowed), step.Is(cause.StepCheckFails):
 		return noPlace
@@ -111,22 +105,22 @@ func takeAttempts(c, f *overlaydv1.Finding) {
 
 // accountsFor reports whether the attempts of f probably fail because of c.
 func accountsFor(c, f *overlaydv1.Finding) bool {
-	own, step := addresses(f), cause.ID(f.Arguments["step"])
+	own, step := addresses(f), cause.Of(f).LastStep()
 	sameEnds := slices.ContainsFunc(addresses(c), func(a netip.Addr) bool { return slices.Contains(own, a) })
 	located := precisionOf(f) != noPlace
 	switch {
 	case cause.Of(f).ID.Is(cause.Lookups):
 		return false
 	case IsAboutAttempts(c) && precisionOf(f) == otherHost && precisionOf(c) == exactPlace: // c may have seen who refuses them
-		return sameEnds && observerOf(c) != observerOf(f) && cause.ID(c.Arguments["step"]).Is(cause.StepPortClosed)
+		return sameEnds && observerOf(c) != observerOf(f) && cause.Of(c).LastStep().Is(cause.StepPortClosed)
 	case IsAboutAttempts(c) && located:
-		return c.Node == f.Node && c.Place == f.Place && c.Arguments["step"] == string(step)
+		return c.Node == f.Node && c.Place == f.Place && cause.Of(c).LastStep() == step
 	case IsAboutAttempts(c): // each node has made one finding for each place already
-		return sameEnds && c.Arguments["step"] != "" && observerOf(c) != observerOf(f)
-	case located && (InContainer(f.Place) || step.Is(cause.StepPortClosed) || f.Weight == api.WeightNotice):
+		return sameEnds && cause.Of(c).LastStep() != "" && observerOf(c) != observerOf(f)
+	case located && (cause.ParsePlace(f.Place).IsContainer() || step.Is(cause.StepPortClosed) || f.Weight == api.WeightNotice):
 		return sameEnds && c.Node == f.Node && observerOf(f) != f.Node && !step.Is(cause.StepPortClosed)
 	}
-	affectsAllFlows := c.CutOff || c.Check == "path_loss"
+	affectsAllFlows := c.CutOff || cause.HasCheck(c, cause.PathLoss)
 	locatedByThatNode := located && observerOf(f) == c.Node
 	return affectsAllFlows || sameEnds && !locatedByThatNode
 }

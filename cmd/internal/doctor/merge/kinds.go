@@ -2,6 +2,9 @@ package merge
 
 import (
 	"slices"
+
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
+	"github.com/overlayd/overlayd/internal/diagnosis/hostfacts"
 )
 
 // The kinds of symptoms. They travel between nodes, so their values do not change.
@@ -87,17 +90,20 @@ func rank(name string) int {
 	return rank(Other)
 }
 
-// Unanswered is the check for connections that time out without a cause on their host.
-const Unanswered = "unanswered"
-
 // Checks of findings about one node, by their relation to symptoms.
 var (
 	// roots explain all symptoms of their node.
-	roots = []string{"node_copied", "underlay_down", "not_forwarding", "address_shared", "authority"}
+	roots = []cause.Checker{
+		cause.ClusterNodeCopied, cause.CheckUnderlayDown, cause.CheckNotForwarding, cause.CheckAuthority,
+		cause.Check(hostfacts.AddressShared),
+	}
 	// likely may explain them, and come before the symptoms that have no local evidence.
-	likely = []string{"address_changed", "certificate", "checksum", "conntrack_dropped", "neighbors_dropped"}
+	likely = []cause.Checker{
+		cause.ClusterAddressChanged, cause.CheckCertificate,
+		cause.Check(hostfacts.Checksum), cause.Check(hostfacts.ConntrackDropped), cause.Check(hostfacts.NeighborsDropped),
+	}
 	// ofData follow from symptoms that cut a node off. Older releases report the last three in place of symptoms.
-	ofData = []string{"send_denied", "vxlan_port", "vxlan_eaten", "peer"}
+	ofData = []cause.Checker{cause.CheckSendDenied, cause.VXLANPort, cause.VXLANEaten, cause.CheckPeer}
 	// ofControl follow from symptoms that break the control plane.
-	ofControl = []string{"node_down", "node_silent", "changes_unheard", "seal_key", "peer"}
+	ofControl = []cause.Checker{cause.NodeDown, cause.CheckNodeSilent, cause.ClusterChangesUnheard, cause.ClusterSealKey, cause.CheckPeer}
 )

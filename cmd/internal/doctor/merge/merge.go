@@ -11,8 +11,8 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
@@ -27,16 +27,16 @@ func Reports(reports ...*peerv1.Report) []*overlaydv1.Finding {
 	m := &merger{answered: map[string]bool{}, pairs: map[string]int{}}
 	var early, late []*overlaydv1.Finding
 	for _, r := range reports {
-		m.answered[r.Node] = !slices.ContainsFunc(r.Findings, func(f *overlaydv1.Finding) bool { return f.Check == "node_silent" })
+		m.answered[r.Node] = !slices.ContainsFunc(r.Findings, isSilence)
 		for _, f := range r.Findings {
 			f = proto.CloneOf(f)
 			f.Node = r.Node
 			moveToPlace(f)
 			switch {
-			case slices.Contains(roots, f.Check):
-				f.CutOff = f.Check == "not_forwarding"
+			case cause.HasCheck(f, roots...):
+				f.CutOff = cause.HasCheck(f, cause.CheckNotForwarding)
 				m.causes = append(m.causes, &fault{Finding: f, kind: kind{name: Local, cutsOff: true, control: !f.CutOff}})
-			case slices.Contains(likely, f.Check):
+			case cause.HasCheck(f, likely...):
 				early = append(early, f)
 			default:
 				late = append(late, f)
@@ -58,6 +58,8 @@ func Reports(reports ...*peerv1.Report) []*overlaydv1.Finding {
 	return out
 }
 
+func isSilence(f *overlaydv1.Finding) bool { return cause.HasCheck(f, cause.CheckNodeSilent) }
+
 // scope orders the findings of one severity by how much they hurt.
 type scope int
 
@@ -74,7 +76,7 @@ func scopeOf(f *overlaydv1.Finding) scope {
 		return deadDaemon
 	case IsAboutAttempts(f):
 		return unknownPlace
-	case f.Arguments["where"] != "", OfContainer(f):
+	case !cause.Of(f).Where().IsZero(), OfContainer(f):
 		return someContainers
 	}
 	return wholeHost
@@ -158,13 +160,13 @@ func (m *merger) absorb(f *overlaydv1.Finding) bool {
 	if f.Weight == api.WeightLoss {
 		c.Weight = f.Weight
 	}
-	if f.Check == "managers" && !slices.Contains(c.Explains, f.Check) {
+	if cause.HasCheck(f, cause.CheckManagers) && !slices.Contains(c.Explains, f.Check) {
 		c.Effect = strings.TrimPrefix(c.Effect+"; changes to the cluster fail on "+f.Node+" (see `overlayctl cluster status`)", "; ")
-		if c.Check == "control_port" {
+		if cause.HasCheck(c, cause.ControlPort) {
 			c.Check = f.Check // its released name
 		}
 	}
-	if f.Check == "mtu_small" && !slices.Contains(c.Explains, f.Check) {
+	if cause.HasCheck(f, cause.MTUSmall) && !slices.Contains(c.Explains, f.Check) {
 		c.Effect += "; " + f.Problem
 	}
 	c.Explains = sorted(append(c.Explains, f.Check))
@@ -175,18 +177,18 @@ func (m *merger) absorb(f *overlaydv1.Finding) bool {
 func (c *fault) explains(f *overlaydv1.Finding) bool {
 	involved := append([]string{c.Node}, c.peers...)
 	switch {
-	case f.Check == "manager": // every node reports a manager that does not work
+	case cause.HasCheck(f, cause.CheckManager): // every node reports a manager that does not work
 		return c.kind.control && slices.ContainsFunc(involved, func(n string) bool {
 			return (n == c.Node || f.Node == c.Node) && isAboutManager(f, n)
 		})
 	case !slices.Contains(involved, f.Node):
 		return false
-	case f.Check == "mtu_small":
+	case cause.HasCheck(f, cause.MTUSmall):
 		return c.kind.narrows
-	case f.Check == "managers":
+	case cause.HasCheck(f, cause.CheckManagers):
 		return c.kind.control && f.Weight == api.WeightLoss
 	}
-	return c.kind.control && slices.Contains(ofControl, f.Check) || c.kind.cutsOff && slices.Contains(ofData, f.Check)
+	return c.kind.control && cause.HasCheck(f, ofControl...) || c.kind.cutsOff && cause.HasCheck(f, ofData...)
 }
 
 // unite merges the findings of several nodes that have the same problem and the same fix.
@@ -213,7 +215,7 @@ func unite(all []*overlaydv1.Finding) []*overlaydv1.Finding {
 // Unheard returns the findings that say that a node has not answered, so that nothing is known of it.
 func Unheard(findings []*overlaydv1.Finding) (out []*overlaydv1.Finding) {
 	for _, f := range findings {
-		if f.Check == "node_silent" || slices.Contains(f.Explains, "node_silent") {
+		if isSilence(f) || slices.Contains(f.Explains, string(cause.CheckNodeSilent)) {
 			out = append(out, f)
 		}
 	}

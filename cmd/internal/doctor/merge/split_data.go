@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 // oncePerName keeps one finding for each name that leads to separate data. Each node with such a container reports the name, and their
@@ -18,7 +18,7 @@ func oncePerName(all []*overlaydv1.Finding) []*overlaydv1.Finding {
 			out = append(out, f)
 			continue
 		}
-		key := name{f.Network, f.Arguments["name"]}
+		key := name{f.Network, cause.Of(f).Name()}
 		i, repeated := position[key]
 		if !repeated {
 			position[key], out = len(out), append(out, f)
@@ -40,5 +40,5 @@ func knowsMore(f, other *overlaydv1.Finding) bool {
 	if f.Cause != other.Cause {
 		return cause.Of(f).ID == cause.SplitData
 	}
-	return f.Arguments["unread"] == "" && other.Arguments["unread"] != ""
+	return !cause.Of(f).Unread() && cause.Of(other).Unread()
 }

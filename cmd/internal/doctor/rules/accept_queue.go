@@ -6,7 +6,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 var _ = onLosses(reason("TCP_LISTEN_OVERFLOW"), acceptQueue)
@@ -29,7 +29,7 @@ func acceptQueue(c *scene) {
 	if weight != "" {
 		full := s.Queued > s.Limit
 		inspected := slices.IndexFunc(c.r.Findings, func(f *overlaydv1.Finding) bool {
-			return f.Check == "container_listen" && about(f, c.in.Name)
+			return cause.HasCheck(f, cause.CheckContainerListen) && about(f, c.in.Name)
 		})
 		if full && inspected >= 0 {
 			confirm(c.r.Findings[inspected], weight)

@@ -33,7 +33,7 @@ func failingAttempts(s *facts.Snapshot, r *report) {
 			continue
 		}
 		found := x.cause()
-		key := [...]string{found.Args["node"], x.place(), string(found.ID) + found.Args["step"]}
+		key := [...]string{found.Node(), x.place(), string(found.ID + found.LastStep())}
 		if byPlace[key] == nil {
 			byPlace[key] = r.add(found)
 			byPlace[key].Weight = milder(byPlace[key].Weight, x.weight())

@@ -27,7 +27,7 @@ func (x failure) weight() string {
 	case end == nil:
 		vanishesInCluster := x.Trace != nil && !x.Trace.Arrived && (x.Trace.Tunneled || inCluster(x.host, x.Server.Addr()))
 		return severity(vanishesInCluster && x.Silent() && !x.Inbound && !policyMayDeny(x.host, x.Server.Addr()))
-	case x.endsOutside(), merge.InContainer(end.Place), x.lacksServer():
+	case x.endsOutside(), cause.ParsePlace(end.Place).IsContainer(), x.lacksServer():
 		return api.WeightRisk
 	case verdict.Is(end, cause.StepRule, cause.StepBridgeRule, cause.StepUnknownRule):
 		return severity(end.Reply) // firewallDrop judges the rules for requests
@@ -96,13 +96,13 @@ func (x failure) causeAmong(findings []*overlaydv1.Finding) *overlaydv1.Finding 
 func (x failure) hasSameCause(f *overlaydv1.Finding) bool {
 	end := x.end()
 	if x.Protocol == facts.DNS && end == nil && x.Worst() != facts.NoSuchName {
-		return f.Check == "names" && f.Weight != api.WeightNotice
+		return cause.HasCheck(f, cause.CheckNames) && f.Weight != api.WeightNotice
 	}
 	if end == nil || x.node() != "" || x.endsOutside() {
 		return false
 	}
-	if rule := end.Arguments["rule"]; rule != "" && f.Arguments["rule"] != "" {
-		return rule == f.Arguments["rule"] && x.endsAt(f)
+	if rule := cause.Of(end).Rule(); rule != "" && cause.Of(f).Rule() != "" {
+		return rule == cause.Of(f).Rule() && x.endsAt(f)
 	}
 	family, _, _ := strings.Cut(end.Cause, ".")
 	return cause.Of(f).ID.Is(cause.ID(family)) && (x.endsAt(f) || about(f, x.subjects()...))
@@ -110,39 +110,37 @@ func (x failure) hasSameCause(f *overlaydv1.Finding) bool {
 
 // endsAt reports whether the trace has ended in the container that a finding is about, or like the finding outside of containers.
 func (x failure) endsAt(f *overlaydv1.Finding) bool {
-	place := x.place()
+	place := cause.ParsePlace(x.place())
 	if x.node() != "" || x.endsOutside() {
 		return false
 	}
-	if !merge.InContainer(place) {
+	if !place.IsContainer() {
 		return !merge.OfContainer(f)
 	}
-	_, name, _ := strings.Cut(place, " ")
-	return merge.OfContainer(f) && about(f, name)
+	return merge.OfContainer(f) && about(f, place.Name)
 }
 
 // isSubjectOf reports whether a finding has seen or announced a loss at one end of the attempts. A server that refuses them, or a name
 // that does not exist, is a fault of its own.
 func (x failure) isSubjectOf(f *overlaydv1.Finding) bool {
-	if f.Weight == api.WeightNotice && !cause.Of(f).ID.Intended() || x.wasRejected() && f.Check != "conntrack_stale" {
+	if f.Weight == api.WeightNotice && !cause.Of(f).ID.Intended() || x.wasRejected() && !cause.HasCheck(f, cause.ConntrackStale) {
 		return false
 	}
 	switch id := cause.Of(f).ID; {
 	case id.Is(cause.TooWide), id == cause.ContainerMTU, id == cause.MTUFixed:
 		return x.Worst() == facts.Stalled
 	case id.Is(cause.SubnetOverlap):
-		subnet, _ := netip.ParsePrefix(f.Arguments["subnet"])
-		return subnet.Contains(x.Server.Addr())
+		return cause.Of(f).Subnet().Contains(x.Server.Addr())
 	case id.Is(cause.SwarmAddress):
 		return verdict.Is(x.end(), cause.NeighborFailed) && inCluster(x.host, x.Server.Addr())
 	case id == cause.DefaultRouteNoCarrier:
 		l := x.host.Host.Link(x.host.Matches[x.Server.Addr()].Link)
-		return l != nil && l.Name == f.Arguments["device"]
+		return l != nil && l.Name == cause.Of(f).Device()
 	case id.Is(cause.RouteDiverted):
 		return x.end() == nil || x.endsAt(f)
 	}
 	// A finding about a container's setup causes losses elsewhere too.
-	return about(f, x.subjects()...) && (x.end() == nil || x.endsAt(f) || strings.HasPrefix(f.Check, "container_"))
+	return about(f, x.subjects()...) && (x.end() == nil || x.endsAt(f) || cause.CheckOf(f).OfContainer())
 }
 
 func (x failure) wasRejected() bool {
@@ -152,8 +150,8 @@ func (x failure) wasRejected() bool {
 
 // followsFromHost reports whether a loss of the whole host may account for attempts that end on that host, or at no known place.
 func (x failure) followsFromHost(f *overlaydv1.Finding) bool {
-	elsewhere := x.end() != nil && (merge.InContainer(x.place()) || x.endsOutside() || x.node() != "")
-	ofOthers := merge.OfContainer(f) || f.Check == "firewall_drop" || f.Check == merge.Unanswered
+	elsewhere := x.end() != nil && (cause.ParsePlace(x.place()).IsContainer() || x.endsOutside() || x.node() != "")
+	ofOthers := merge.OfContainer(f) || cause.HasCheck(f, cause.FirewallDrop, cause.Unanswered)
 	hasOwnCause := x.wasRejected() || x.intended() || x.Detached
 	return f.Weight == api.WeightLoss && !ofOthers && !elsewhere && !hasOwnCause
 }
@@ -174,9 +172,7 @@ func (x failure) supersedes(own, other *overlaydv1.Finding) bool {
 	if !serverIsSilent || explainsOtherAttempts {
 		return false
 	}
-	if !slices.Contains(own.Explains, other.Check) {
-		own.Explains = append(own.Explains, other.Check)
-	}
+	addEffect(own, cause.CheckOf(other))
 	confirm(own, other.Weight)
 	return true
 }
@@ -185,13 +181,13 @@ func (x failure) supersedes(own, other *overlaydv1.Finding) bool {
 // datagrams without a reply.
 func (x failure) confirms(f *overlaydv1.Finding) string {
 	mayBeOneWay := x.Protocol == facts.UDP && x.end() == nil && !x.Lost
-	ofContainerRule := f.Check == "container_firewall" || f.Check == "container_listen"
+	ofContainerRule := cause.HasCheck(f, cause.CheckContainerFirewall, cause.CheckContainerListen)
 	mayEndOutside := x.end() == nil && !inCluster(x.host, x.Server.Addr())
-	predicted := strings.HasPrefix(f.Check, "container_") && !mayEndOutside
+	predicted := cause.CheckOf(f).OfContainer() && !mayEndOutside
 	if !merge.OfContainer(f) { // these two weigh their own evidence
-		predicted = f.Check != merge.Unanswered && f.Check != "names"
+		predicted = !cause.HasCheck(f, cause.Unanswered, cause.CheckNames)
 	}
 	mayBeIntended := ofContainerRule || mayBeOneWay || x.intended()
-	inEffect := f.Arguments["unused"] == "" && f.Arguments["over"] == ""
+	inEffect := !cause.Of(f).Unused() && !cause.Of(f).Over()
 	return severity(predicted && inEffect && !mayBeIntended)
 }

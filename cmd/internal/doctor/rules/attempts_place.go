@@ -8,7 +8,6 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
-	"github.com/overlayd/overlayd/cmd/internal/doctor/merge"
 	"github.com/overlayd/overlayd/controlplane/api"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/vtep"
@@ -57,7 +56,7 @@ func (x failure) traceNamesPlace() bool {
 	if t == nil || t.Located {
 		return t != nil
 	}
-	leftClient := verdict.Is(t.End, cause.StepLeftSight) && merge.InContainer(t.End.Place)
+	leftClient := verdict.Is(t.End, cause.StepLeftSight) && cause.ParsePlace(t.End.Place).IsContainer()
 	return !t.Answered && t.End.GetOutcome() != api.OutcomePasses && !leftClient
 }
 
@@ -77,7 +76,7 @@ func (x failure) endsAtNameServer() bool {
 func (x failure) place() string {
 	switch {
 	case x.Detached:
-		return "container " + x.Container
+		return cause.PlaceContainer.Named(x.Container)
 	case x.endsOutside():
 		return x.Trace.End.Node
 	case x.refusedBeyond():
@@ -89,9 +88,9 @@ func (x failure) place() string {
 	case x.Trace == nil:
 		return ""
 	case x.Inbound:
-		return "path to " + x.Client.String()
+		return cause.PlacePathTo.Named(x.Client)
 	}
-	return "path to " + x.Server.Addr().String()
+	return cause.PlacePathTo.Named(x.Server.Addr())
 }
 
 // cause returns the finding for attempts whose cause no rule has found.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 var _ = register(containers, containerRoute)
@@ -25,8 +25,8 @@ func containerRoute(s *facts.Snapshot, r *report) {
 	for found, containers := range victims.all {
 		// The overlap was a risk, and this is what has come of it.
 		overlap := slices.IndexFunc(r.Findings, func(f *overlaydv1.Finding) bool {
-			pair := []string{f.Arguments["bridge"], f.Arguments["device"]}
-			sameDevices := slices.Contains(pair, found.Args["bridge"]) && slices.Contains(pair, found.Args["device"])
+			pair := []string{cause.Of(f).Bridge(), cause.Of(f).Device()}
+			sameDevices := slices.Contains(pair, found.Bridge()) && slices.Contains(pair, found.Device())
 			return cause.Of(f).ID == cause.SubnetOverlap && sameDevices
 		})
 		f := r.addFor(found, containers)

@@ -38,7 +38,7 @@ func (c *scene) reportDeviceErrors(l *facts.Link) {
 		if weight == "" {
 			continue
 		}
-		if l.VXLAN != nil && c.r.explained("device_errors", "peer", "tunnel_address") {
+		if l.VXLAN != nil && c.r.explained(cause.DeviceErrors, cause.CheckPeer, cause.TunnelAddress) {
 			continue
 		}
 		c.add(weight, k.id.With(args{"device": l.Name, "amount": c.amount(c.Rises[i], "packet"), "counter": k.counter}), nil)

@@ -13,7 +13,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/kerneldrops"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/diagnosis/fix"
 	"github.com/overlayd/overlayd/internal/diagnosis/hostfacts"
 	"github.com/overlayd/overlayd/internal/kernel/route"
@@ -54,10 +54,10 @@ func firewallDrop(c *scene) {
 		if v.invalid && !repeated && !c.stalls(b) {
 			continue
 		}
-		if v.deliberate && c.earlier("firewall_drop", b) != nil {
+		if v.deliberate && c.earlier(cause.FirewallDrop, b) != nil {
 			continue
 		}
-		if c.known("firewall_drop", b) || c.predicted(v.rule) {
+		if c.known(cause.FirewallDrop, b) || c.predicted(v.rule) {
 			continue
 		}
 		if v.rule.Base == nil {
@@ -116,13 +116,13 @@ func (c *scene) bypassesPolicy(b batch) bool {
 
 // noRule reports drops by a netfilter hook that is no rule of the snapshot.
 func (c *scene) noRule(b batch) {
-	causes := []string{hostfacts.ConntrackDropped, hostfacts.ConntrackFull, hostfacts.ConntrackCollided}
+	causes := []cause.Checker{cause.Check(hostfacts.ConntrackDropped), cause.Check(hostfacts.ConntrackFull), cause.ConntrackCollided}
 	brief := b.count() < 3 || b.span() < time.Second/2
 	over := b.last().Before(c.Evidence.Began)
 	if brief && !c.stalls(b) || over {
 		return
 	}
-	if c.host && c.r.explained("firewall_drop", causes...) {
+	if c.host && c.r.explained(cause.FirewallDrop, causes...) {
 		return
 	}
 	id, a := cause.FirewallDropHook, args{"function": b[0].Function}
@@ -142,11 +142,11 @@ func (c *scene) noRule(b batch) {
 // predicted reports whether an earlier finding names a rule of the host.
 func (c *scene) predicted(rule firewall.Rule) bool {
 	return c.host && rule.Base != nil && slices.ContainsFunc(c.r.Findings, func(f *overlaydv1.Finding) bool {
-		inContainer := f.Arguments["where"] != "" || strings.HasPrefix(f.Check, "container_")
+		inContainer := !cause.Of(f).Where().IsZero() || cause.CheckOf(f).OfContainer()
 		if inContainer || f.Weight == api.WeightNotice {
 			return false
 		}
-		return f.Arguments["rule"] == rule.String()
+		return cause.Of(f).Rule() == rule.String()
 	})
 }
 

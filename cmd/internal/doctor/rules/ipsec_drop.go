@@ -33,7 +33,7 @@ func ipsecDrop(c *scene) {
 		limit, id = threshold{least: 1000}, cause.IPsecDropReplay
 	}
 	// The probes of doctor and overlayd raise these counters too.
-	if worst.Live.Count == 0 || c.host && c.r.explained("ipsec_drop", "vxlan_port") || c.known("ipsec_drop", c.drops) {
+	if worst.Live.Count == 0 || c.host && c.r.explained(cause.IPsecDrop, cause.VXLANPort) || c.known(cause.IPsecDrop, c.drops) {
 		return
 	}
 	found := id.With(args{"amount": c.amount(worst, "packet"), "counter": worst.Name, "flow": c.firstFlow(c.drops)})

@@ -8,7 +8,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/merge"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 var _ = register(host, namedHosts)
@@ -62,7 +62,7 @@ func PathsLose(s *facts.Snapshot) bool {
 		apply(&named, r)
 	}
 	for _, symptom := range Observe(s).Symptoms {
-		ofDaemon := symptom.Finding.Check == "node_down" || symptom.Kind == merge.Hung // HOST needs no daemon
+		ofDaemon := cause.HasCheck(symptom.Finding, cause.NodeDown) || symptom.Kind == merge.Hung // HOST needs no daemon
 		if peers[symptom.Address] && !ofDaemon {
 			r.Findings = append(r.Findings, symptom.Finding)
 		}

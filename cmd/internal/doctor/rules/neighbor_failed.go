@@ -93,12 +93,13 @@ func (c *scene) inSwarm(a netip.Addr) bool {
 
 // attributeNeighborDrops lists drops as the consequence of an earlier finding, and reports whether there is one.
 func (c *scene) attributeNeighborDrops(b batch) bool {
-	const check = "neighbor_failed"
-	causes := []string{
-		"tunnel_neighbor", "tunnel_fdb", "tunnel_down", "tunnel_silent", "tunnel_remote", "vxlan_port", hostfacts.NeighborsDropped,
+	const check = cause.NeighborFailed
+	causes := []cause.Checker{
+		cause.TunnelNeighbor, cause.TunnelFDB, cause.TunnelDown, cause.TunnelSilent, cause.TunnelRemote, cause.VXLANPort,
+		cause.Check(hostfacts.NeighborsDropped),
 	}
 	byDefaultRoute := c.host && c.Matches[b[0].Destination].Dst.Bits() == 0
-	return c.known(check, b) || c.r.explained(check, causes...) || byDefaultRoute && c.follows(check, b, "default_route")
+	return c.known(check, b) || c.r.explained(check, causes...) || byDefaultRoute && c.follows(check, b, cause.DefaultRoute)
 }
 
 // reportHop reports an unresolved hop with the most specific cause that fits, unless an earlier finding has that cause.
@@ -115,14 +116,14 @@ func (c *scene) reportHop(h nextHop, b batch) {
 	case h.gateway:
 		found.ID = cause.NeighborFailedGateway
 	case uplink != "" && (c.in.Managed || overlay != nil): // the container's subnet hides one of the host
-		if c.follows("neighbor_failed", b, "subnet_overlap") {
+		if c.follows(cause.NeighborFailed, b, cause.SubnetOverlap) {
 			return
 		}
 		found = found.With(args{"uplink": uplink, "address": address})
 		found.ID = cause.SubnetOverlapHidden
 	case overlay != nil && c.containers[h.address] == nil && overlay.Neighbor(overlay.SwarmTunnel().Index, h.address) == nil:
 		// Docker's overlay knows no container with that address, here or on another host.
-		if c.follows("neighbor_failed", b, "swarm_address") {
+		if c.follows(cause.NeighborFailed, b, cause.SwarmAddress) {
 			return
 		}
 		found = found.With(tunnel{overlay.SwarmTunnel(), overlay}.owner()).With(args{"tunnel": overlay.Title()})

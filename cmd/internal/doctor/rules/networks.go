@@ -42,9 +42,9 @@ func fixedMTU(d *facts.Daemon, n facts.DaemonNetwork, r *report) {
 func changedNetwork(n facts.DaemonNetwork, r *report) {
 	single := !strings.Contains(n.Problem, "; ")
 	for _, f := range r.Findings {
-		command := f.Arguments["command"]
+		command := cause.Of(f).Command()
 		if single && command != "" && strings.Contains(n.Problem, command) {
-			f.Weight, f.Check = api.WeightLoss, "network"
+			f.Weight, f.Check = api.WeightLoss, string(cause.Network.Check())
 			return
 		}
 	}

@@ -17,13 +17,14 @@ var _ = onLosses(func(d *facts.KernelDrop) bool {
 
 // noRoute reports packets that routing refuses, as long as it does.
 func noRoute(c *scene) {
-	hostCauses := []string{"ip_forward", "tunnel_route", "tunnel_down", "tunnel_detached", "subnet_overlap", "default_route"}
+	hostCauses := []cause.Checker{
+		cause.IPForward, cause.TunnelRoute, cause.TunnelDown, cause.TunnelDetached, cause.SubnetOverlap, cause.DefaultRoute,
+	}
 	for found, b := range c.byCause(2, c.routingFault) {
-		check := found.ID.Entry().Check
-		if c.known(check, b) {
+		if c.known(found.ID, b) {
 			continue
 		}
-		if c.host && c.follows(check, b, hostCauses...) {
+		if c.host && c.follows(found.ID, b, hostCauses...) {
 			continue
 		}
 		c.add(c.weigh(b, true), found, b)
@@ -31,14 +32,14 @@ func noRoute(c *scene) {
 	// A local program gets an error before there is a packet, so only a counter shows that. Resolvers raise that of IPv6 all the time.
 	r, noDefault := c.rise("IpOutNoRoutes"), c.in.Default() == nil
 	expected := c.host || c.in.Managed && noDefault
-	if r.Live.Count >= 2 && !expected && !c.known("no_route", nil) {
+	if r.Live.Count >= 2 && !expected && !c.known(cause.NoRoute, nil) {
 		c.add(api.WeightRisk, cause.NoRouteSockets.With(args{"amount": c.amount(r, "connection attempt"), "no_default": noDefault}), nil)
 	}
 	r = c.untraced("IpExtInNoRoutes", "IpInAddrErrors")
-	if r.Recent.Count == 0 || c.known("no_route", nil) {
+	if r.Recent.Count == 0 || c.known(cause.NoRoute, nil) {
 		return
 	}
-	if c.host && c.r.explained("no_route", "ip_forward", "tunnel_route") {
+	if c.host && c.r.explained(cause.NoRoute, cause.IPForward, cause.TunnelRoute) {
 		return
 	}
 	c.add(c.weighRise(r, threshold{least: 3}, false), cause.NoRouteCounted.With(args{"amount": c.amount(r, "packet")}), nil)

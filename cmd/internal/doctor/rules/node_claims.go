@@ -8,7 +8,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 var _ = register(tunnels, nodeSubnet)
@@ -71,7 +71,7 @@ func compareClaims(s, other *facts.Snapshot, r *report) {
 			continue
 		}
 		r.Findings = slices.DeleteFunc(r.Findings, func(f *overlaydv1.Finding) bool {
-			return cause.Of(f).ID == cause.TunnelSilent && f.Arguments["peers"] == vtep.String()
+			return cause.Of(f).ID == cause.TunnelSilent && cause.Of(f).OnlyPeer() == vtep
 		})
 		r.add(found.With(args{"tunnel": t.Name, "node": other.Node}), vtep.String())
 	}

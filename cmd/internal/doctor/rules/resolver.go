@@ -2,12 +2,10 @@ package rules
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 var _ = register(daemon, withDaemon(failingResolver))
@@ -15,12 +13,9 @@ var _ = register(daemon, withDaemon(failingResolver))
 // failingResolver reports a DNS server of the host that drops or fails some of the containers' queries. The forwarder itself
 // reports servers that answer none.
 func failingResolver(_ *facts.Snapshot, d *facts.Daemon, r *report) {
-	const (
-		check = "names"
-		// A few names that always fail are the fault of their own servers. Cold caches make some answers late.
-		minQueries, minNames, failedPercent, latePercent = 5, 3, 5, 30
-	)
-	if slices.ContainsFunc(d.Problems, func(f *overlaydv1.Finding) bool { return f.Check == check }) {
+	// A few names that always fail are the fault of their own servers. Cold caches make some answers late.
+	const minQueries, minNames, failedPercent, latePercent = 5, 3, 5, 30
+	if withCheck(d.Problems, cause.CheckNames) != nil {
 		return
 	}
 	for _, x := range d.Resolvers {

@@ -17,7 +17,7 @@ func reversePathDrop(c *scene) {
 		}
 		return cmp.Or(d.Device, d.Ingress)
 	}) {
-		if c.known("rp_filter", b) {
+		if c.known(cause.RPFilter, b) {
 			continue
 		}
 		name := c.device(device)
@@ -27,7 +27,7 @@ func reversePathDrop(c *scene) {
 		}
 		c.add(c.weigh(b, b[0].Way != nil), cause.RPFilter.With(a), b)
 	}
-	if r := c.untraced("TcpExtIPReversePathFilter"); r.Recent.Count > 0 && !c.known("rp_filter", nil) {
+	if r := c.untraced("TcpExtIPReversePathFilter"); r.Recent.Count > 0 && !c.known(cause.RPFilter, nil) {
 		found := cause.RPFilterCounted.With(args{"amount": c.amount(r, "packet"), "sysctl": c.sysctl("net.ipv4.conf.all.rp_filter", 2)})
 		c.add(c.weighRise(r, threshold{least: 3}, false), found, nil)
 	}

@@ -157,17 +157,34 @@ func (r *report) note(format string, args ...any) {
 	r.Notes = append(r.Notes, fmt.Sprintf(format, args...))
 }
 
-// explained reports whether an earlier stage has a finding of one of the causes. That finding then lists check as its consequence.
-func (r *report) explained(check string, causes ...string) bool {
+// explained reports whether an earlier stage has a finding with one of the checks. That finding then lists effect as its consequence.
+func (r *report) explained(effect cause.Checker, causes ...cause.Checker) bool {
 	all := slices.Clone(r.Findings)
 	for _, s := range r.Symptoms {
 		all = append(all, s.Finding)
 	}
-	i := slices.IndexFunc(all, func(f *overlaydv1.Finding) bool { return slices.Contains(causes, f.Check) })
-	if i >= 0 && all[i].Check != check && !slices.Contains(all[i].Explains, check) {
-		all[i].Explains = append(all[i].Explains, check)
+	f := withCheck(all, causes...)
+	if f != nil && !cause.HasCheck(f, effect) {
+		addEffect(f, effect)
 	}
-	return i >= 0
+	return f != nil
+}
+
+// withCheck returns the first finding that has one of the checks, or nil.
+func withCheck(all []*overlaydv1.Finding, checks ...cause.Checker) *overlaydv1.Finding {
+	for _, f := range all {
+		if cause.HasCheck(f, checks...) {
+			return f
+		}
+	}
+	return nil
+}
+
+// addEffect lists a check among the consequences of a finding.
+func addEffect(f *overlaydv1.Finding, effect cause.Checker) {
+	if check := string(effect.Check()); !slices.Contains(f.Explains, check) {
+		f.Explains = append(f.Explains, check)
+	}
 }
 
 // list names the first few of some things.

@@ -16,8 +16,8 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/kerneldrops"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/merge"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/vtep"
 )
 
@@ -263,12 +263,12 @@ func (c *scene) add(weight string, found cause.Cause, b batch, subjects ...strin
 	if c.locates(f, b) {
 		return
 	}
-	if slices.ContainsFunc(b, c.tunnelled) && c.r.explained(f.Check, "vxlan_port") {
+	if slices.ContainsFunc(b, c.tunnelled) && c.r.explained(cause.CheckOf(f), cause.VXLANPort) {
 		return
 	}
 	if names := c.tunnelNames(b); len(names) > 0 { // the probes could only tell that the tunnel is silent.
 		c.r.Findings = slices.DeleteFunc(c.r.Findings, func(other *overlaydv1.Finding) bool {
-			is := other.Check == "tunnel_silent" && about(other, names...)
+			is := cause.HasCheck(other, cause.TunnelSilent) && about(other, names...)
 			if is {
 				f.Explains = []string{other.Check}
 			}

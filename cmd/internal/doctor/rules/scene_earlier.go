@@ -2,10 +2,10 @@ package rules
 
 import (
 	"slices"
-	"strings"
 
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 // The functions in this file connect a loss with the findings of earlier rules.
@@ -45,29 +45,27 @@ func (c *scene) containersOf(b batch) (names []string) {
 }
 
 // earlier returns a finding about the scene's container, or about a container of these flows, that explains a loss. That finding
-// then lists check as its consequence.
-func (c *scene) earlier(check string, b batch) *overlaydv1.Finding {
+// then lists effect as its consequence.
+func (c *scene) earlier(effect cause.Checker, b batch) *overlaydv1.Finding {
 	names := c.containersOf(b)
 	if c.in.Role == facts.Container {
 		names = append(names, c.in.Name)
 	}
 	for _, f := range c.r.Findings {
-		ofContainer := strings.HasPrefix(f.Check, "container_") && f.Check != "container_mtu" && about(f, names...)
-		ofNetwork := f.Check == "network" && c.in.Managed
+		ofContainer := cause.CheckOf(f).OfContainer() && !cause.HasCheck(f, cause.ContainerMTU) && about(f, names...)
+		ofNetwork := cause.HasCheck(f, cause.Network) && c.in.Managed
 		if !ofContainer && !ofNetwork {
 			continue
 		}
-		if !slices.Contains(f.Explains, check) {
-			f.Explains = append(f.Explains, check)
-		}
+		addEffect(f, effect)
 		return f
 	}
 	return nil
 }
 
 // known reports whether there is an earlier finding. The drops confirm it.
-func (c *scene) known(check string, b batch) bool {
-	f := c.earlier(check, b)
+func (c *scene) known(effect cause.Checker, b batch) bool {
+	f := c.earlier(effect, b)
 	if f != nil && len(b) > 0 {
 		confirm(f, c.weigh(b, false))
 	}
@@ -75,10 +73,9 @@ func (c *scene) known(check string, b batch) bool {
 }
 
 // follows is report.explained for drops, which confirm the finding that explains them.
-func (c *scene) follows(check string, b batch, causes ...string) bool {
-	i := slices.IndexFunc(c.r.Findings, func(f *overlaydv1.Finding) bool { return slices.Contains(causes, f.Check) })
-	if i >= 0 {
-		confirm(c.r.Findings[i], c.weigh(b, false))
+func (c *scene) follows(effect cause.Checker, b batch, causes ...cause.Checker) bool {
+	if f := withCheck(c.r.Findings, causes...); f != nil {
+		confirm(f, c.weigh(b, false))
 	}
-	return c.r.explained(check, causes...)
+	return c.r.explained(effect, causes...)
 }

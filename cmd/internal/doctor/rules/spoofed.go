@@ -20,13 +20,13 @@ func spoofed(c *scene) {
 	if c.in.Role != facts.Network || c.Daemon == nil {
 		return
 	}
-	check := forward.SourceIPSpoofed.String()
-	if !slices.ContainsFunc(c.Daemon.Drops, func(d facts.Drop) bool { return d.Network == c.in.Name && d.Reason == check }) {
+	spoofing := forward.SourceIPSpoofed.String()
+	if !slices.ContainsFunc(c.Daemon.Drops, func(d facts.Drop) bool { return d.Network == c.in.Name && d.Reason == spoofing }) {
 		return
 	}
 	byInode := c.ByInode()
 	for from, b := range batches(c, 3, func(d *facts.KernelDrop) *facts.Namespace { return c.spoofer(d, byInode) }) {
-		if c.age(b) <= freshFor && !c.known(check, b) { // the guard does what it should, so it is no loss
+		if c.age(b) <= freshFor && !c.known(cause.SourceIPSpoofed, b) { // the guard does what it should, so it is no loss
 			c.add(api.WeightRisk, cause.SourceIPSpoofed.With(args{"container": c.title(from), "address": b[0].Source}), b, from.Name)
 		}
 	}

@@ -20,7 +20,7 @@ var _ = onLosses(func(d *facts.KernelDrop) bool {
 func tooBig(c *scene) {
 	byInode := c.ByInode()
 	for n, b := range batches(c, 2, func(d *facts.KernelDrop) narrowDevice { return c.tooNarrowFor(d, byInode) }) {
-		if c.follows("too_big", b, "container_mtu", "bridge_wide", "tunnel_wide", "mtu") {
+		if c.follows(cause.TooBig, b, cause.ContainerMTU, cause.TooWideBridge, cause.TooWide) {
 			continue
 		}
 		where := n.link.Name

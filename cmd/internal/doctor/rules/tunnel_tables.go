@@ -17,7 +17,7 @@ var _ = register(tunnels, tunnelTables)
 // all of it, because their devices do not flood.
 func tunnelTables(s *facts.Snapshot, r *report) {
 	for _, t := range allTunnels(s) {
-		if !t.Up || t.in.Changing || r.explained("tunnel_route", "tunnel_detached") {
+		if !t.Up || t.in.Changing || r.explained(cause.TunnelRoute, cause.TunnelDetached) {
 			continue
 		}
 		add := func(id cause.ID, entries []string) {

@@ -27,7 +27,7 @@ func tunnelUnderlay(s *facts.Snapshot, r *report) {
 	var broken groups[tunnelPath]
 	for _, p := range unprovenPaths(s) {
 		found := remoteFault(own, p.tunnel, p.remote, p.silent)
-		if found.ID == cause.TunnelSilent && r.explained("tunnel_silent", tunnelCauses...) {
+		if found.ID == cause.TunnelSilent && r.explained(cause.TunnelSilent, tunnelCauses...) {
 			continue
 		}
 		broken.add(found, p)
@@ -89,16 +89,16 @@ func reportPaths(s *facts.Snapshot, r *report, found cause.Cause, paths []tunnel
 }
 
 // tunnelCauses are the findings of earlier rules that also stop test packets.
-var tunnelCauses = []string{
-	"hairpin",
-	"route_diverted",
-	"node_subnet",
-	"tunnel_route",
-	"tunnel_mac",
-	"tunnel_detached",
-	hostfacts.AddressShared,
-	hostfacts.ConntrackDropped,
-	hostfacts.NeighborsDropped,
+var tunnelCauses = []cause.Checker{
+	cause.Hairpin,
+	cause.RouteDiverted,
+	cause.NodeSubnet,
+	cause.TunnelRoute,
+	cause.TunnelMAC,
+	cause.TunnelDetached,
+	cause.Check(hostfacts.AddressShared),
+	cause.Check(hostfacts.ConntrackDropped),
+	cause.Check(hostfacts.NeighborsDropped),
 }
 
 // remoteFault returns the first cause that keeps a tunnel from a remote. silent says that pings through the tunnel got no reply.
@@ -135,18 +135,21 @@ func remoteFault(own *local, t tunnel, a netip.Addr, silent bool) cause.Cause {
 
 // silentTunnelsExplained removes the findings that point to another host, if that host's own snapshot has a loss with a cause.
 func silentTunnelsExplained(snapshots []*facts.Snapshot, reports []*peerv1.Report) {
-	isLossWithCause := func(f *overlaydv1.Finding) bool { return f.Weight == api.WeightLoss && f.Check != "tunnel_silent" }
-	var atFault []string // addresses
+	isLossWithCause := func(f *overlaydv1.Finding) bool {
+		return f.Weight == api.WeightLoss && !cause.HasCheck(f, cause.TunnelSilent)
+	}
+	var atFault []netip.Addr
 	for i, r := range reports {
 		if slices.ContainsFunc(r.Findings, isLossWithCause) {
 			for _, remote := range snapshots[i].Remotes {
-				atFault = append(atFault, remote.Route.Src.String())
+				atFault = append(atFault, remote.Route.Src)
 			}
 		}
 	}
 	for _, r := range reports {
 		r.Findings = slices.DeleteFunc(r.Findings, func(f *overlaydv1.Finding) bool {
-			return f.Check == "tunnel_silent" && slices.Contains(atFault, f.Arguments["peers"]) // it stays if it lists more hosts
+			peer := cause.Of(f).OnlyPeer() // the finding stays if it lists more hosts
+			return cause.HasCheck(f, cause.TunnelSilent) && peer.IsValid() && slices.Contains(atFault, peer)
 		})
 	}
 }

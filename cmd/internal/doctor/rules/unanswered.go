@@ -6,11 +6,9 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
-	"github.com/overlayd/overlayd/cmd/internal/doctor/merge"
 	"github.com/overlayd/overlayd/controlplane/api"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/forward"
@@ -150,7 +148,7 @@ func (c *scene) accounted(s facts.Stall) bool {
 	}
 	for _, f := range c.r.Findings {
 		switch {
-		case f.Check == merge.Unanswered:
+		case cause.HasCheck(f, cause.Unanswered):
 		case c.predicts(f, s):
 			confirm(f, c.weighStall(s))
 			return true
@@ -169,19 +167,18 @@ func (c *scene) accounted(s facts.Stall) bool {
 func (c *scene) predicts(f *overlaydv1.Finding, s facts.Stall) bool {
 	switch id := cause.Of(f).ID; {
 	case id.Is(cause.TooWide), id == cause.ContainerMTU, id == cause.MTUFixed:
-		return s.Stuck > s.Small && f.Arguments["unused"] == ""
+		return s.Stuck > s.Small && !cause.Of(f).Unused()
 	case id == cause.MasqueradeMissing:
 		return about(f, c.in.Name) && s.Opening > 0 && s.Way != nil && s.Way.Gateway.IsValid()
 	case id == cause.DefaultRouteNoCarrier:
 		l := c.Host.Link(c.Matches[s.Remote].Link)
-		return l != nil && l.Name == f.Arguments["device"]
+		return l != nil && l.Name == cause.Of(f).Device()
 	case id.Is(cause.SwarmAddress):
 		return c.silentHop(s).IsValid() && c.overlayOf(s.Way.Device) != nil
-	case strings.HasPrefix(f.Check, "container_") && f.Check != "container_firewall": // a firewall may be intended
-		return about(f, s.Remote.String()) || f.Check != "container_listen" && about(f, c.in.Name)
+	case cause.CheckOf(f).OfContainer() && !cause.HasCheck(f, cause.CheckContainerFirewall): // a firewall may be intended
+		return about(f, s.Remote.String()) || !cause.HasCheck(f, cause.CheckContainerListen) && about(f, c.in.Name)
 	case id.Is(cause.SubnetOverlap):
-		subnet, _ := netip.ParsePrefix(f.Arguments["subnet"])
-		return subnet.Contains(s.Remote)
+		return cause.Of(f).Subnet().Contains(s.Remote)
 	}
 	return false
 }

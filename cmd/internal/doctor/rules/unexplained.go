@@ -57,10 +57,10 @@ func (c *scene) notablePlace(d *facts.KernelDrop) dropPlace {
 // reportUnexplained reports the drops at a place, unless they were brief or an earlier finding explains them.
 func (c *scene) reportUnexplained(p dropPlace, b batch) {
 	brief := b.span() < time.Second && !c.stalls(b)
-	if brief || c.known("unexplained", b) {
+	if brief || c.known(cause.Unexplained, b) {
 		return
 	}
-	if p.reason == "NEIGH_CREATEFAIL" && c.r.explained("unexplained", hostfacts.NeighborsDropped) {
+	if p.reason == "NEIGH_CREATEFAIL" && c.r.explained(cause.Unexplained, cause.Check(hostfacts.NeighborsDropped)) {
 		return
 	}
 	a := args{"meaning": kerneldrops.Explain(p.reason, p.function).Text, "source": b[0].Source, "destination": b[0].Destination}
@@ -80,7 +80,7 @@ func (c *scene) reportUnexplainedRise(r facts.Rise) {
 	nameHas := func(word string) bool { return strings.Contains(r.Name, word) }
 	switch {
 	case r.Name == facts.DeviceCounter+"tx_dropped" && shouldSend && r.Live.Ratio() >= 0.05:
-		if c.known("unexplained", nil) || c.r.explained("unexplained", "container_mtu", "tunnel_fdb") {
+		if c.known(cause.Unexplained, nil) || c.r.explained(cause.Unexplained, cause.ContainerMTU, cause.TunnelFDB) {
 			return
 		}
 		found := cause.UnexplainedSending.With(args{"place": c.on(r.Device), "device": l.Name, "amount": c.amount(r, "packet")})

@@ -33,7 +33,7 @@ func vxlanDrop(c *scene) {
 	slices.Sort(ports)
 	ports = slices.Compact(ports)
 	for found, b := range c.byCause(3, func(d *facts.KernelDrop) cause.Cause { return c.vxlanFault(d, ports, vnis) }) {
-		if !c.r.explained("vxlan_drop", "tunnel_fdb", "tunnel_neighbor", "tunnel_mac", "tunnel_down") {
+		if !c.r.explained(cause.VXLANDrop, cause.TunnelFDB, cause.TunnelNeighbor, cause.TunnelMAC, cause.TunnelDown) {
 			c.add(c.weigh(b, false), found, b)
 		}
 	}

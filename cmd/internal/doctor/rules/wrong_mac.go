@@ -29,7 +29,7 @@ func wrongMAC(c *scene) {
 		if l.VXLAN != nil {
 			found = tunnel{l, c.in}.fault(cause.WrongMACTunnel, a)
 		}
-		if !c.known("wrong_mac", b) && !c.r.explained("wrong_mac", hostfacts.AddressShared, "tunnel_mac") {
+		if !c.known(cause.WrongMAC, b) && !c.r.explained(cause.WrongMAC, cause.Check(hostfacts.AddressShared), cause.TunnelMAC) {
 			c.add(c.weigh(b, false), found, b)
 		}
 	}

@@ -18,7 +18,7 @@ import (
 func (h *host) astray(test trace.Flow, f trace.Fate) *overlaydv1.Step {
 	src, dst := f.Exit.Flow.Src.Addr(), f.Exit.Flow.Dst.Addr()
 	specific := slices.ContainsFunc(h.own.Routes, func(r facts.Route) bool { return r.Dst.Bits() > 1 && r.Dst.Contains(dst) })
-	if f.Exit.Tunneled || f.End.Check == "listen" || f.End.Check != "path" && f.End.Node == h.node {
+	if f.Exit.Tunneled || cause.HasCheck(f.End, cause.CheckListen) || !cause.HasCheck(f.End, cause.CheckPath) && f.End.Node == h.node {
 		return nil
 	}
 	// The subnets of an overlay's nodes are parts of one range, usually a /16.

@@ -216,7 +216,7 @@ func (r *run) report(ctx context.Context, test trace.Flow, f trace.Fate) {
 			r.res.Steps = r.res.Steps[:len(r.res.Steps)-1]
 		}
 		r.res.Steps = append(r.res.Steps, verdict.At(r.node, trace.HostName, s)...)
-		if s.Check == "route" { // no other host expects it
+		if cause.HasCheck(s, cause.CheckRoute) { // no other host expects it
 			return
 		}
 	}
@@ -224,7 +224,7 @@ func (r *run) report(ctx context.Context, test trace.Flow, f trace.Fate) {
 		test = f.Exit.Flow
 	}
 	r.res.NextHost, r.res.NextCommand = next(test, f.Exit.Datagram)
-	if d := f.Exit.Datagram; d != nil && f.End.Check == "path" && f.End.Node == r.node {
+	if d := f.Exit.Datagram; d != nil && cause.HasCheck(f.End, cause.CheckPath) && f.End.Node == r.node {
 		f.End.Reason += r.pingHost(ctx, d.To.Addr())
 	}
 }
@@ -277,7 +277,7 @@ func (r *run) fullSize(ctx context.Context, p *trace.Probe, small trace.Fate) er
 	case size.Full == 0:
 		r.res.Unchecked = append(r.res.Unchecked, "full-size packets, because the destination answers no ping")
 	case size.Lost == nil:
-		r.step(verdict.Passes(verdict.CheckSize, fmt.Sprintf("a full-size ping of %d bytes gets its reply", size.Full), ""))
+		r.step(verdict.Passes(cause.CheckSize, fmt.Sprintf("a full-size ping of %d bytes gets its reply", size.Full), ""))
 	default:
 		r.res.Steps, r.res.Outcome = append(r.res.Steps, size.Lost.End), api.OutcomeDrops
 		if e := size.Lost.Exit; e != nil && e.Datagram != nil {

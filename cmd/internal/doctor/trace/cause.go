@@ -113,7 +113,7 @@ func (s *scene) beyondVeth() *overlaydv1.Step {
 	}
 	step := s.drops(cause.StepBeyondVeth, cause.Args{"device": s.seen.device.Name, "mtu": s.seen.device.MTU})
 	step.Reason += s.evidence()
-	step.Place, step.KernelReason = "path to "+s.flow.Dst.Addr().String(), s.drop.Reason
+	step.Place, step.KernelReason = cause.PlacePathTo.Named(s.flow.Dst.Addr()), s.drop.Reason
 	return step
 }
 

@@ -31,7 +31,7 @@ func (t *Track) leave(f *Fate, l leg) {
 	d, sent := last.device, last.handled()
 	f.Exit = exitOf(last)
 	f.Exit.NoTrack = t.noTrack(l)
-	id, place := cause.StepLeftHost, "path to "+sent.Dst.Addr().String()
+	id, place := cause.StepLeftHost, cause.PlacePathTo.Named(sent.Dst.Addr())
 	staysHere := d.Kind == "tuntap" || !d.place.isHost() || strings.HasPrefix(d.Name, ruleset.DevicePrefix)
 	if staysHere && !last.outer.valid() {
 		f.Exit, id, place = nil, cause.StepLeftSight, d.place.Name

@@ -77,7 +77,7 @@ func (t *Track) judge(o outcome) (f Fate) {
 	f.Answered, f.Replied = o.answered, len(back) > 0
 	f.Arrived = f.Answered || f.Replied
 	if f.Arrived && last.delivers() {
-		f.Path = append(f.Path, t.at(last.device.place.Name, verdict.Passes("deliver", "gets it", "")))
+		f.Path = append(f.Path, t.at(last.device.place.Name, verdict.Passes(cause.CheckDeliver, "gets it", "")))
 	}
 	switch {
 	case o.answered:
@@ -108,7 +108,7 @@ func (t *Track) judge(o outcome) (f Fate) {
 
 // judgeAnswered looks for losses that a reply does not rule out.
 func (t *Track) judgeAnswered(f *Fate) {
-	f.End = t.at(t.origin.Name, verdict.Passes(verdict.CheckSend, "a real one got its reply", ""))
+	f.End = t.at(t.origin.Name, verdict.Passes(cause.CheckSend, "a real one got its reply", ""))
 	if t.judgeHandshake(f) {
 		return
 	}
@@ -143,7 +143,7 @@ func (t *Track) judgeHandshake(f *Fate) bool {
 		return false
 	}
 	t.blame(f, s, 0)
-	f.End.Check = verdict.CheckHandshake
+	f.End.Check = string(cause.CheckHandshake)
 	return true
 }
 
@@ -170,18 +170,18 @@ func (t *Track) judgeDelivery(f *Fate, there leg) {
 	}
 	switch {
 	case last.role == request && start.cause() != nil:
-		f.Arrived, f.Path = true, append(f.Path, t.at(place.Name, verdict.Passes("deliver", "gets it", "")))
+		f.Arrived, f.Path = true, append(f.Path, t.at(place.Name, verdict.Passes(cause.CheckDeliver, "gets it", "")))
 		t.blame(f, start, 0)
 	case expectsReply(t.flow):
 		t.silent(f, s)
 		f.Arrived = s.traced && last.Protocol == header.ProtoUDP
 	case s.traced:
 		f.Arrived = true
-		f.End = t.at(place.Name, verdict.Passes("deliver", "gets it", fmt.Sprintf("a socket on port %d took it", last.Dst.Port())))
+		f.End = t.at(place.Name, verdict.Passes(cause.CheckDeliver, "gets it", fmt.Sprintf("a socket on port %d took it", last.Dst.Port())))
 		f.Unchecked = append(f.Unchecked, "the way back, because the server sent no reply")
 	default:
 		reason := fmt.Sprintf("a program listens on port %d", last.Dst.Port())
-		f.End = t.at(place.Name, verdict.Passes("deliver", "has it on "+last.device.Name, reason))
+		f.End = t.at(place.Name, verdict.Passes(cause.CheckDeliver, "has it on "+last.device.Name, reason))
 		f.Unchecked = append(f.Unchecked, fmt.Sprintf("drops between that device and the socket (%v)", t.observer.blind))
 	}
 }
@@ -219,7 +219,7 @@ func (t *Track) judgeReply(f *Fate, there, back leg) {
 	case t.origin == nil && last.leaves() && t.survey(back).drop == nil:
 		t.judgeReturn(f, there, back)
 		if !expectsReply(t.flow) && verdict.Is(f.End, cause.StepReplyLeft) { // no later packet of the client could confirm it
-			f.Exit, f.End = nil, t.at(last.device.place.Name, verdict.Passes("answer", "the reply leaves intact", ""))
+			f.Exit, f.End = nil, t.at(last.device.place.Name, verdict.Passes(cause.CheckAnswer, "the reply leaves intact", ""))
 			f.Unchecked = append(f.Unchecked, fmt.Sprintf("the way of the reply from here to %v", last.Dst.Addr()))
 		}
 	default:
@@ -239,7 +239,8 @@ func (t *Track) judgeReturn(f *Fate, there, back leg) {
 	switch {
 	case len(t.leg(handshake, Flow{}))+len(t.leg(abort, Flow{})) > 0:
 		f.Answered = true
-		f.End = t.at("path to "+to.String(), verdict.Passes("answer", "the client gets the reply", "its next packet has come back"))
+		answered := verdict.Passes(cause.CheckAnswer, "the client gets the reply", "its next packet has come back")
+		f.End = t.at(cause.PlacePathTo.Named(to), answered)
 	case wrong != nil && onHost:
 		f.Located, f.End = true, wrong
 	case tunneled && onHost && !last.outer.valid() && last.device.Kind != "tuntap":
@@ -255,7 +256,7 @@ func (t *Track) judgeReturn(f *Fate, there, back leg) {
 		f.End = t.at(last.device.place.Name, unseenOnHost(there.last(), last))
 	default:
 		args := cause.Args{"what": "the reply", "source": last.handled().Src.Addr(), "destination": to}
-		f.End = t.at("path to "+to.String(), verdict.Unknown(cause.StepReplyLeft, args))
+		f.End = t.at(cause.PlacePathTo.Named(to), verdict.Unknown(cause.StepReplyLeft, args))
 		in, way := there.entry(last.device.place), back.way()
 		if !onHost || in == nil || way == nil {
 			return
@@ -298,7 +299,7 @@ func (t *Track) follow(f *Fate, l leg, depth int) {
 		step := s.beyondVeth()
 		f.Located, f.End = true, t.at(step.Place, step)
 	case s.encrypted() && last.role == reply:
-		f.End = t.at(HostName, verdict.As("answer", s.step(api.OutcomeUnknown, cause.StepIPsec, cause.Args{"reply": true})))
+		f.End = t.at(HostName, verdict.As(cause.CheckAnswer, s.step(api.OutcomeUnknown, cause.StepIPsec, cause.Args{"reply": true})))
 	case s.encrypted():
 		hidden := *last
 		hidden.packet = s.packet
@@ -326,10 +327,10 @@ func (t *Track) blame(f *Fate, s *scene, depth int) {
 		blind.traced = false
 		step = blind.cause()
 	}
-	if step.GetCheck() == "neighbor" && s.waits() && depth < maxNesting && t.resolve(f, s, depth) {
+	if cause.HasCheck(step, cause.CheckNeighbor) && s.waits() && depth < maxNesting && t.resolve(f, s, depth) {
 		return
 	}
-	if slices.Contains([]string{"neighbor", "bridge", "interface"}, step.GetCheck()) {
+	if cause.HasCheck(step, cause.CheckNeighbor, cause.CheckBridge, cause.CheckInterface) {
 		step = cmp.Or(t.cutOff(s), step)
 	}
 	switch {
@@ -342,7 +343,7 @@ func (t *Track) blame(f *Fate, s *scene, depth int) {
 	}
 	if s.via != nil && verdict.Is(step, cause.StepHopSilent) {
 		step = verdict.Amend(step, cause.StepVTEPSilent, cause.Args{s.via.manager(): true})
-		step.Place = "path to " + s.flow.Dst.Addr().String()
+		step.Place = cause.PlacePathTo.Named(s.flow.Dst.Addr())
 	}
 	if s.seen != nil && s.seen.device.Kind != "loopback" {
 		step.Reason += "; it was last seen on " + s.seen.device.Name
@@ -372,7 +373,7 @@ func (t *Track) resolve(f *Fate, s *scene, depth int) bool {
 	if len(back) > 0 {
 		there = back
 	}
-	holds := verdict.Passes("neighbor", fmt.Sprintf("holds %s, and asks on %s for the MAC address of %v", s.what, out.Name, hop),
+	holds := verdict.Passes(cause.CheckNeighbor, fmt.Sprintf("holds %s, and asks on %s for the MAC address of %v", s.what, out.Name, hop),
 		"it has no neighbour entry")
 	if s.stack.way != nil {
 		holds.Reason += "; " + s.stack.way.String()

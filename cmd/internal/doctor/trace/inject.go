@@ -60,7 +60,7 @@ func (o *Observer) Predict(f Flow, d *Datagram) *overlaydv1.Step {
 	s := (&Track{observer: o}).newScene(o.places[0], request, p)
 	s.traced, s.seen = false, &sighting{device: uplink, addressed: true}
 	step := s.in(func() { s.readStack(uplink, netip.AddrPort{}) }).cause()
-	if step == nil || d != nil && step.Check != "firewall" && step.Check != "rp_filter" {
+	if step == nil || d != nil && !cause.HasCheck(step, cause.CheckFirewall, cause.CheckRPFilter) {
 		return nil
 	}
 	return verdict.At(o.node, HostName, step)[0]
@@ -93,7 +93,7 @@ func (o *Observer) Inject(ctx context.Context, f Flow, d *Datagram) (Fate, error
 		return Fate{}, err
 	}
 	fate := t.Follow(ctx, answerTime)
-	if last := t.requests().last(); last == nil || last.outer.valid() && !last.out && fate.End.Check == "firewall" {
+	if last := t.requests().last(); last == nil || last.outer.valid() && !last.out && cause.HasCheck(fate.End, cause.CheckFirewall) {
 		return Fate{}, errors.New("the firewall drops it on the loopback device")
 	}
 	fate.Path[0].Reason = "explain has injected it, in place of one on " + uplink.Name

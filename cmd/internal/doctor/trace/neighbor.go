@@ -18,7 +18,7 @@ func (t *Track) checkNeighbors(f *Fate, seen leg) {
 		return
 	}
 	sent := seen.first(func(s *sighting) bool {
-		return s.out && s.srcMAC == s.device.mac && s.dstMAC.String() == f.End.Arguments["mac"]
+		return s.out && s.srcMAC == s.device.mac && s.dstMAC.String() == cause.Of(f.End).MAC()
 	})
 	if sent == nil {
 		return

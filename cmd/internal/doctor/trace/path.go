@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/header"
@@ -15,7 +16,7 @@ func (t *Track) path(l leg) (steps []*overlaydv1.Step) {
 		return nil
 	}
 	what := t.newScene(nil, l[0].role, packet{Flow: l[0].Flow}).what
-	add := func(s *sighting, check, format string, args ...any) {
+	add := func(s *sighting, check cause.Check, format string, args ...any) {
 		steps = append(steps, t.at(s.device.place.Name, verdict.Passes(check, fmt.Sprintf(format, args...), "")))
 	}
 	var (
@@ -43,9 +44,9 @@ func (t *Track) path(l leg) (steps []*overlaydv1.Step) {
 		case s.outer.valid():
 			add(s, "tunnel", "sends %s by %s, %s", what, name, s.tunnel())
 		case entry == nil || entry.device.place != s.device.place:
-			add(s, "route", "sends %s from %v by %s", what, s.Src.Addr(), name)
+			add(s, cause.CheckRoute, "sends %s from %v by %s", what, s.Src.Addr(), name)
 		default:
-			add(s, "forward", "forwards %s from %s to %s", what, entry.device.Name, name)
+			add(s, cause.CheckForward, "forwards %s from %s to %s", what, entry.device.Name, name)
 		}
 		verdict.Last(steps).Reason = t.translationSince(previous, s)
 		previous = s

@@ -14,7 +14,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/kerneldrops"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
@@ -158,7 +158,7 @@ func (p *Probe) queued() *overlaydv1.Step {
 // erratic returns the step for pings that are lost without a pattern.
 func (p *Probe) erratic() *overlaydv1.Step {
 	to := p.flow.Dst.Addr()
-	return p.at("path to "+to.String(), verdict.Warns(cause.StepRandomLoss, cause.Args{"destination": to}))
+	return p.at(cause.PlacePathTo.Named(to), verdict.Warns(cause.StepRandomLoss, cause.Args{"destination": to}))
 }
 
 // locateSize follows one full-size ping.
