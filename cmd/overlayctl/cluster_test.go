@@ -186,6 +186,19 @@ func TestClusterCannotBeAsked(t *testing.T) {
 	}
 }
 
+// A node without a replica finds no record of itself, so its status names no node.
+func TestOwnNodeWithoutReplica(t *testing.T) {
+	c := cluster()
+	c.Nodes = nil
+	env := map[string]string{socketEnv: serveCluster(t, apitest.NewCluster(now, c))}
+	for _, command := range []string{"node inspect", "node update --underlay eth0"} {
+		code, _, errs := call(t.Context(), env, strings.Fields(command)...)
+		if code != exitFailure || !strings.Contains(errs, "no replica") || !strings.Contains(errs, "underlay.allow") {
+			t.Errorf("%s exits with %d: %s", command, code, errs)
+		}
+	}
+}
+
 func TestClusterFaults(t *testing.T) {
 	socket := serveCluster(t, apitest.NewCluster(now, cluster()))
 	for _, c := range []struct{ args, want string }{

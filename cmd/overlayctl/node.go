@@ -147,7 +147,15 @@ func nodeArgument(ctx context.Context, c *api.Client, args []string) (string, er
 		return args[0], nil
 	}
 	res, err := c.GetClusterStatus(ctx, &overlaydv1.GetClusterStatusRequest{})
-	return res.GetStatus().GetNode().GetId(), err
+	if err != nil {
+		return "", err
+	}
+	id := res.GetStatus().GetNode().GetId()
+	if id == "" {
+		return "", errors.New("this node has no replica of the cluster's state, and needs a manager to get one: start a manager, " +
+			"or make it reachable; to allow another interface meanwhile, set underlay.allow in overlayd.yaml and restart overlayd")
+	}
+	return id, nil
 }
 
 func (a *app) printNode(n *overlaydv1.Node) error {
