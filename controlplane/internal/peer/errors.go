@@ -123,7 +123,7 @@ func Retry[T any](ctx context.Context, f func() (T, error)) (T, error) {
 			return res, err
 		}
 		if ctx.Err() == nil {
-			problem = "the managers have no leader"
+			problem = "the managers have no leader, or this node does not reach it"
 		}
 		if !loop.Sleep(ctx, backoff.Fail(time.Now())) {
 			return res, Errorf(connect.CodeUnavailable, "%s: %w; see `overlayctl cluster status`", problem, err)

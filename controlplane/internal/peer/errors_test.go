@@ -18,7 +18,7 @@ func TestRetrySaysWhatItSaw(t *testing.T) {
 	}{
 		"every attempt fails": {
 			func(context.Context) error { return Unavailable(errors.New("not the leader")) },
-			"the managers have no leader: ",
+			"the managers have no leader, or this node does not reach it: ",
 		},
 		"the first attempt takes all the time": {
 			func(ctx context.Context) error {
