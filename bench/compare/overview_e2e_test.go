@@ -10,7 +10,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/overlayd/overlayd/bench/internal/programtest"
 	"github.com/overlayd/overlayd/bench/report"
+	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
 // TestWires has the wires of make bench, with fewer contenders and workloads.
@@ -31,6 +33,24 @@ func TestWires(t *testing.T) {
 		if on["tx-udp_tnl-segmentation"] != card || on["tx-udp-segmentation"] != card || !on["tx-tcp-segmentation"] || !on["rx-gro"] {
 			t.Errorf("the wire %s has %v", w.Name, on)
 		}
+	}
+}
+
+// TestOverviewNamesTheDaemon measures the daemon of release 0.6.0, whose version differs from that of this program.
+func TestOverviewNamesTheDaemon(t *testing.T) {
+	root(t)
+	dir, err := programtest.Release("9778c8dd")
+	linktest.Must(t, err)
+	data := filepath.Join(t.TempDir(), "bench.json")
+	out, progress, err := bench(t, "--overview", "--contenders", "overlayd", "--workloads", "rtt-tcp", "--rounds", "1", "--duration", "100ms",
+		"--json", data, "--overlayd", filepath.Join(dir, "overlayd"), "--overlayctl", filepath.Join(dir, "overlayctl"))
+	if err != nil {
+		t.Fatalf("%v\n%s%s", err, progress, out)
+	}
+	r, err := readReport(data)
+	linktest.Must(t, err)
+	if !strings.HasSuffix(r.Overview.Hosts[0], "overlayd v0.6.0") || !strings.HasPrefix(r.Environment.Overlayd, "v0.6.0 ") {
+		t.Errorf("the hosts are %q, and the environment has overlayd %q; want v0.6.0", r.Overview.Hosts, r.Environment.Overlayd)
 	}
 }
 

@@ -7,12 +7,12 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/overlayd/overlayd/bench/load"
 	"github.com/overlayd/overlayd/bench/report"
-	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/lab/benchhost"
 	"github.com/overlayd/overlayd/vtep/link"
@@ -51,7 +51,12 @@ func (p *labPair) open(ctx context.Context, r *report.Report) (mtus map[string]i
 	if w := p.plan.contenders[0].wire; w.name != wireCard.name {
 		o.Title = "Containers on two lab hosts, on a " + w.about
 	}
-	o.Hosts = []string{fmt.Sprintf("Linux %s, %d cores of %s, overlayd %s", e.Kernel, e.Cores, e.CPU, api.BuildVersion().Version)}
+	e.Overlayd, err = p.daemonVersion(ctx)
+	if err != nil {
+		return nil, err
+	}
+	version, _, _ := strings.Cut(cmp.Or(e.Overlayd, e.Overlayctl), " ") // without the revision
+	o.Hosts = []string{fmt.Sprintf("Linux %s, %d cores of %s, overlayd %s", e.Kernel, e.Cores, e.CPU, version)}
 	mtus = map[string]int{}
 	for _, s := range p.labSet.labs {
 		if s.tunnel != nil && !s.tunnel.hasTSO {
@@ -64,6 +69,20 @@ func (p *labPair) open(ctx context.Context, r *report.Report) (mtus map[string]i
 		}))
 	}
 	return mtus, err
+}
+
+// daemonVersion asks a daemon for its version, because --overlayd may name another release. It returns "" if no contender runs one.
+func (p *labPair) daemonVersion(ctx context.Context) (string, error) {
+	for _, s := range p.labSet.labs {
+		d, err := s.ask(ctx)
+		if err != nil {
+			return "", err
+		}
+		if d != nil {
+			return d.Version, nil
+		}
+	}
+	return "", nil
 }
 
 func (p *labPair) measure(ctx context.Context, contender string, l *overlaydv1.BenchLoad) (*overlaydv1.MeasureResponse, error) {
