@@ -47,98 +47,126 @@ func (e *evidence) conclude(out *overlaydv1.ExplainResponse) {
 	}
 	loss := e.loss(out.Sightings)
 	forwarded := len(e.far.GetPath()) > 0 || e.near.Handover != nil && e.near.Handover.Place == e.client
-	delivered := e.far.GetFate().GetOutcome() == api.OutcomePasses
-	replyDoomed := out.Outcome == api.OutcomeDrops && verdict.Last(out.Steps).GetReply()
-	switch {
-	case forwarded:
+	if forwarded {
 		e.concludeForwarded(out, loss)
-	case loss != nil:
-		e.concludeLost(out, loss)
-	case e.near.Answered:
-		e.concludeAnswered(out)
-	case e.oneWay() && delivered && !replyDoomed && e.near.Outcome() != api.OutcomeDrops:
-		overrule(out, verdict.Last(out.Steps))
-		e.end(out, e.far.GetFate())
-	case out.Outcome == api.OutcomeDrops: // nothing contradicts the predicted drop, so it stays the last step
-	default:
-		e.concludeUnanswered(out)
+		return
+	}
+	if loss != nil && out.Outcome == api.OutcomeDrops && attribute(verdict.Last(out.Steps), loss, out.Arrived) {
+		return
+	}
+	all := e.conclusions(out, loss)
+	e.draw(out, all[slices.IndexFunc(all, func(c conclusion) bool { return c.when })])
+}
+
+// conclusion is a row of the table that says how a real packet ends the explanation. Without step and unseen, the predicted steps stay.
+type conclusion struct {
+	when   bool
+	step   *overlaydv1.Step // the new last step
+	unseen cause.Cause      // in place of step: the cause of an unknown one, which names the last sighting
+
+	cuts         bool   // the predicted steps beyond the new one were not taken
+	replaces     bool   // the new step takes the place of the last predicted one
+	inconclusive bool   // it does not overrule a predicted drop
+	notArrived   bool   // the reply may not be the destination's
+	ofReply      bool   // the new step is about the reply
+	fails        bool   // the connection was seen to fail, even if the step is unknown
+	unchecked    string // what the evidence does not cover
+}
+
+// conclusions returns the table, with the strongest evidence first. The first row that applies counts. loss may be nil.
+func (e *evidence) conclusions(out *overlaydv1.ExplainResponse, loss *overlaydv1.Step) []conclusion {
+	predicted, far, sightings := verdict.Last(out.Steps), e.far.GetFate(), e.far.GetSightings()
+	var (
+		answered, oneWay = e.near.Answered, e.oneWay()
+		failedHere       = e.near.Outcome() == api.OutcomeDrops
+		delivered        = far.GetOutcome() == api.OutcomePasses
+		reachedInterface = len(sightings) > 0 && sightings[len(sightings)-1].Seen
+		tracedToOutside  = e.outside && !e.blind
+		dropPredicted    = out.Outcome == api.OutcomeDrops
+		replyDoomed      = dropPredicted && predicted.GetReply()
+		hostMayReply     = out.Outcome == api.OutcomeUnknown && cause.HasCheck(predicted, cause.CheckPass)
+		silentPeer       = stillSilent(predicted)
+	)
+	return []conclusion{
+		{when: loss != nil, step: loss, cuts: true},
+
+		// The client got a reply.
+		{when: answered && hostMayReply, step: verdict.Unknown(cause.StepHostReplies, nil), notArrived: true},
+		{
+			when: answered && dropPredicted && !delivered && !tracedToOutside,
+			step: verdict.Unknown(cause.StepContradicted, nil), inconclusive: true, notArrived: !e.far.GetArrived(),
+		},
+		{when: answered, step: verdict.Passes(cause.CheckSend, "a real one got its reply", "")},
+
+		// Without a reply, only a delivered datagram contradicts a predicted drop.
+		{when: oneWay && delivered && !replyDoomed && !failedHere, step: far},
+		{when: dropPredicted},
+
+		// The connection fails, although no drop was predicted or located.
+		{when: far.GetOutcome() == api.OutcomeUnknown, step: far, cuts: true, fails: true},
+		{when: e.outside && failedHere && (e.near.Exit != nil || e.endsElsewhere()), step: e.near.End, fails: true},
+		{when: !oneWay && !out.Arrived && silentPeer != nil, step: silentPeer, replaces: true, ofReply: true, fails: true},
+		{when: e.failed != nil, unseen: cause.StepNoReply.With(cause.Args{"error": e.failed}), fails: true},
+		{
+			when:   !oneWay || failedHere && out.Arrived,
+			unseen: cause.StepNoReply.With(cause.Args{"silent": true, "answered": out.Arrived && !oneWay}), ofReply: true, fails: true,
+		},
+
+		// No reply was sent to a datagram.
+		{when: e.outside}, // Unchecked names the rest of the way
+		{when: e.far == nil, unseen: cause.StepUnwatched.With(nil)},
+		{when: reachedInterface, unchecked: "drops between the destination's interface and its socket, which its node cannot see"},
+		{when: true, unseen: cause.StepNoReply.With(cause.Args{"missing": true}), fails: true},
 	}
 }
 
-// overrule turns the last predicted step into a warning, if the prediction was a drop.
-func overrule(out *overlaydv1.ExplainResponse, predicted *overlaydv1.Step) {
-	if out.Outcome == api.OutcomeDrops {
-		predicted.Outcome = api.OutcomeWarns
-		predicted.Decision = verdict.Overruled + predicted.Decision
+// draw applies a conclusion. A predicted drop that the packet has passed becomes a warning.
+func (e *evidence) draw(out *overlaydv1.ExplainResponse, c conclusion) {
+	if c.unchecked != "" {
+		out.Unchecked = append(out.Unchecked, c.unchecked)
 	}
-}
-
-// concludeLost handles a packet that was seen to be lost. A predicted drop that accounts for the loss stays the last step, because
-// only the prediction knows overlayd's part in it.
-func (e *evidence) concludeLost(out *overlaydv1.ExplainResponse, loss *overlaydv1.Step) {
-	predicted := verdict.Last(out.Steps)
-	dropPredicted := out.Outcome == api.OutcomeDrops
-	switch {
-	case dropPredicted && confirms(predicted, loss):
-		predicted.Observed, predicted.KernelReason = true, loss.KernelReason
-	case dropPredicted && misdirects(predicted, loss, out.Arrived):
-		predicted.Observed, predicted.KernelReason = true, loss.KernelReason
-		predicted.Reason += fmt.Sprintf("; a real one was then lost on %s, at %s: %s", loss.Node, loss.Place, loss.Decision)
-	default:
-		out.Steps = before(out.Steps, loss, out.Arrived)
-		if slices.Contains(out.Steps, predicted) {
-			overrule(out, predicted)
-		}
-		e.end(out, loss)
+	last, predicted := c.step, verdict.Last(out.Steps)
+	if c.unseen.Found() {
+		last = lastSeen(out, c.unseen)
 	}
-}
-
-// concludeAnswered handles a packet that got a reply. The outcome is unknown if the reply may not be the destination's.
-func (e *evidence) concludeAnswered(out *overlaydv1.ExplainResponse) {
-	predicted := verdict.Last(out.Steps)
-	seenAtDestination := e.far.GetFate().GetOutcome() == api.OutcomePasses
-	tracedToOutside := e.outside && !e.blind
-	switch {
-	case out.Outcome == api.OutcomeUnknown && cause.HasCheck(predicted, cause.CheckPass):
-		out.Arrived = false
-		e.end(out, verdict.Unknown(cause.StepHostReplies, nil))
-	case out.Outcome == api.OutcomeDrops && !seenAtDestination && !tracedToOutside:
-		out.Arrived = e.far.GetArrived()
-		e.end(out, verdict.Unknown(cause.StepContradicted, nil))
-	default:
-		overrule(out, predicted)
-		e.end(out, verdict.Passes(cause.CheckSend, "a real one got its reply", ""))
+	if last == nil {
+		return
 	}
-}
-
-// concludeUnanswered handles a packet that got no reply, although no drop was predicted or located. The first case that applies
-// has the most specific evidence. The last four are for a datagram to which no reply was sent.
-func (e *evidence) concludeUnanswered(out *overlaydv1.ExplainResponse) {
-	predicted, far := verdict.Last(out.Steps), e.far.GetFate()
-	switch {
-	case far.GetOutcome() == api.OutcomeUnknown:
-		out.Steps = before(out.Steps, far, out.Arrived)
-		e.fail(out, far)
-	case e.outside && e.near.Outcome() == api.OutcomeDrops && (e.near.Exit != nil || e.endsElsewhere()):
-		e.fail(out, e.near.End)
-	case !e.oneWay() && !out.Arrived && verdict.Is(predicted, cause.StepPeerSilent):
+	if c.cuts {
+		out.Steps = before(out.Steps, last, out.Arrived)
+	} else if c.replaces {
 		out.Steps = out.Steps[:len(out.Steps)-1]
-		predicted.Reply = true
-		e.fail(out, verdict.Amend(predicted, cause.StepPeerSilent, cause.Args{"failed": true}))
-	case e.failed != nil:
-		e.fail(out, lastSeen(out, cause.StepNoReply, cause.Args{"error": e.failed}))
-	case !e.oneWay() || e.near.Outcome() == api.OutcomeDrops && out.Arrived:
-		s := lastSeen(out, cause.StepNoReply, cause.Args{"silent": true, "answered": out.Arrived && !e.oneWay()})
-		s.Reply = true
-		e.fail(out, s)
-	case e.outside: // Unchecked names the rest of the way
-	case e.far == nil:
-		e.end(out, lastSeen(out, cause.StepUnwatched, cause.Args{}))
-	case len(e.far.Sightings) > 0 && e.far.Sightings[len(e.far.Sightings)-1].Seen:
-		out.Unchecked = append(out.Unchecked, "drops between the destination's interface and its socket, which its node cannot see")
-	default:
-		e.fail(out, lastSeen(out, cause.StepNoReply, cause.Args{"missing": true}))
 	}
+	if out.Outcome == api.OutcomeDrops && !c.inconclusive && slices.Contains(out.Steps, predicted) {
+		predicted.Outcome, predicted.Decision = api.OutcomeWarns, verdict.Overruled+predicted.Decision
+	}
+	last.Reply = last.Reply || c.ofReply
+	out.Arrived = out.Arrived && !c.notArrived
+	e.end(out, last)
+	if c.fails {
+		out.Outcome = api.OutcomeDrops
+	}
+}
+
+// stillSilent returns the step for a peer that has answered neither probes nor a real packet. It is nil for any other prediction.
+func stillSilent(predicted *overlaydv1.Step) *overlaydv1.Step {
+	if !verdict.Is(predicted, cause.StepPeerSilent) {
+		return nil
+	}
+	return verdict.Amend(predicted, cause.StepPeerSilent, cause.Args{"failed": true})
+}
+
+// attribute marks a predicted drop as seen if it accounts for a loss, and reports whether it does. It then stays the last step,
+// because only the prediction knows overlayd's part in it.
+func attribute(predicted, loss *overlaydv1.Step, arrived bool) bool {
+	if !confirms(predicted, loss) {
+		if !misdirects(predicted, loss, arrived) {
+			return false
+		}
+		predicted.Reason += fmt.Sprintf("; a real one was then lost on %s, at %s: %s", loss.Node, loss.Place, loss.Decision)
+	}
+	predicted.Observed, predicted.KernelReason = true, loss.KernelReason
+	return true
 }
 
 // concludeSize adds the result of the full-size pings. network is the place of a loss in the overlay.
@@ -153,7 +181,8 @@ func (e *evidence) concludeSize(out *overlaydv1.ExplainResponse, size trace.Size
 		out.Unchecked = append(out.Unchecked, "full-size packets, because the destination answers no ping")
 	case size.Lost == nil:
 	case e.outside:
-		e.fail(out, size.Lost.End)
+		e.end(out, size.Lost.End)
+		out.Outcome = api.OutcomeDrops
 	default: // only a warning, because overlayd adapts the MTU to the paths between nodes
 		s := size.Lost.End
 		s.Outcome = api.OutcomeWarns
@@ -171,12 +200,6 @@ func (e *evidence) end(out *overlaydv1.ExplainResponse, s *overlaydv1.Step) {
 		s.Node, s.Place = e.node, e.client
 	}
 	s.Observed, out.Steps, out.Outcome, out.Unchecked = true, append(out.Steps, s), s.Outcome, nil
-}
-
-// fail is end for a connection that was seen to fail, even if the step is unknown.
-func (e *evidence) fail(out *overlaydv1.ExplainResponse, s *overlaydv1.Step) {
-	e.end(out, s)
-	out.Outcome = api.OutcomeDrops
 }
 
 // endsElsewhere reports whether this host has followed a packet for the outside beyond the client. overlayd has no part in the host's
@@ -252,11 +275,11 @@ func before(steps []*overlaydv1.Step, loss *overlaydv1.Step, arrived bool) []*ov
 }
 
 // lastSeen returns an unknown step that names the last sighting.
-func lastSeen(out *overlaydv1.ExplainResponse, id cause.ID, args cause.Args) *overlaydv1.Step {
+func lastSeen(out *overlaydv1.ExplainResponse, c cause.Cause) *overlaydv1.Step {
 	for _, s := range out.Sightings {
 		if s.Seen {
-			args["node"], args["place"] = s.Node, s.Place
+			c = c.With(cause.Args{"node": s.Node, "place": s.Place})
 		}
 	}
-	return verdict.Unknown(id, args)
+	return c.Step(api.OutcomeUnknown)
 }

@@ -39,7 +39,7 @@ func (f *Fate) Outcome() string {
 	if f.Failed {
 		return api.OutcomeDrops
 	}
-	return f.End.Outcome
+	return f.End.GetOutcome()
 }
 
 // Exit is a packet that leaves this host.
