@@ -6,6 +6,7 @@
 //   - cause.go: a cause, and the finding or the step that reports it
 //   - check.go, arguments.go, place.go: the checks, arguments and places of a report, as types
 //   - table.go: the entries and their inheritance; each table_ file has those of one subject
+//   - columns.go: the properties of an entry by which doctor relates failing attempts to it
 //   - template.go: the syntax of the texts
 //   - missing.go: the check that fails a test if a text lacks an argument
 //

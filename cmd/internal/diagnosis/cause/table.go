@@ -43,11 +43,13 @@ type Entry struct {
 	Check   Check // Finding.check; the default is the ID without its variant
 	Problem string
 	Effect  string
+	Harm    Harm
 
 	// These are for explain.
 	StepCheck Check // Step.check; the default is Check
 	Decision  string
 	Reason    string
+	Blame     Blame // for doctor, if it traces attempts to this step
 
 	Event string // the text for events
 }

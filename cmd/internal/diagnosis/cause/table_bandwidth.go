@@ -31,6 +31,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepBandwidthExceeded,
+		Blame:     BlameNobody,
 		StepCheck: "bandwidth",
 		Decision:  dropsWhat,
 		Reason:    "the container's traffic exceeds the limit of its label {label}",

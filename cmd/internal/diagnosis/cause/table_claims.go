@@ -15,6 +15,7 @@ const (
 var _ = register([]Entry{
 	{
 		ID:       SwarmAddress,
+		Harm:     HarmsSwarm,
 		Severity: loss,
 		Problem: "a node of the Swarm advertises {addresses}, where nothing answers this host on TCP port 7946[nodes:; " +
 			"the Swarm sees other addresses for {nodes}]",

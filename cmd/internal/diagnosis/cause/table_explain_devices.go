@@ -107,7 +107,8 @@ var _ = register([]Entry{
 		Fix:    "see `{enter}bridge -d link`",
 	},
 	{
-		ID: StepBridgeNoPort,
+		ID:    StepBridgeNoPort,
+		Blame: BlameVacancy,
 		Reason: "the bridge {bridge} does not have the address {destination}, and none of its ports leads there" +
 			"[detached:; the VXLAN device {detached} is not a port of any bridge][down:; these ports are down: {down}]",
 		Fix: "check the address, and see `{enter}bridge link`[inside:; if it belongs to an outside machine, " +
@@ -127,6 +128,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepBeyondVeth,
+		Blame:     BlameServer,
 		StepCheck: CheckPath,
 		Decision:  dropsWhat,
 		Reason:    "it leaves this host intact by the veth {device}, whose other end is down or has a smaller MTU",
@@ -170,6 +172,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepNoProxyEntry,
+		Blame:     BlameVacancy,
 		StepCheck: CheckNeighbor,
 		Decision:  dropsWhat,
 		Reason: "the VXLAN device {device} answers from its neighbour table, which has no entry for {destination}; " +

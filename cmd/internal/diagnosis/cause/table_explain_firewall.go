@@ -33,18 +33,21 @@ const narrowNoTrack = "delete that rule, or exclude the containers' traffic from
 var _ = register([]Entry{
 	{
 		ID:        StepRule,
+		Blame:     BlameRule,
 		StepCheck: CheckFirewall,
 		Decision:  "its firewall drops {what}",
 		Reason: "[unsure:probably ]{rule}[comment:, with the comment {comment}]" +
 			"[bridge:; br_netfilter passes the frames of the bridge {bridge} to that chain]",
 	},
 	{
-		ID:  StepOwnRule,
-		Fix: fix.OwnRule,
+		ID:    StepOwnRule,
+		Blame: BlameNobody,
+		Fix:   fix.OwnRule,
 	},
 	{
-		ID:  StepICCRule,
-		Fix: fix.StayApart,
+		ID:    StepICCRule,
+		Blame: BlameNobody,
+		Fix:   fix.StayApart,
 	},
 	{
 		ID:  StepForwardRule,
@@ -65,6 +68,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepBridgeRule,
+		Blame:     BlameRule,
 		StepCheck: CheckFirewall,
 		Decision:  dropsWhat,
 		Reason:    "a rule for bridged frames on {bridge} drops it",
@@ -78,6 +82,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepUnknownRule,
+		Blame:     BlameRule,
 		StepCheck: CheckFirewall,
 		Decision:  dropsWhat,
 		Reason:    "netfilter drops it by a rule that explain cannot evaluate, or because conntrack or NAT fails",
@@ -126,6 +131,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepPolicy,
+		Blame:     BlameNobody,
 		StepCheck: CheckPolicy,
 		Decision:  "overlayd drops it as policy_{direction}",
 		Reason:    "the {direction} of {container} is isolated by {policies}, and no rule allows {port} {preposition} {peer}",

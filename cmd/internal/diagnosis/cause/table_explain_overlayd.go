@@ -25,6 +25,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepHidden,
+		Blame:     BlameVacancy,
 		StepCheck: CheckNeighbor,
 		Reason: "no endpoint has the address {destination}; the subnet {subnet} of {network} contains it, " +
 			"and so hides any outside machine that has it[device:; that subnet overlaps this host's route {route} on {device}]",
@@ -79,6 +80,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepNoEgress,
+		Blame:     BlameNobody,
 		StepCheck: CheckForward,
 		Decision:  "it goes to the gateway {gateway}, and no further",
 		Reason:    "this host has no gateway interface on the network, so there is no egress",
@@ -86,6 +88,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepOtherNetwork,
+		Blame:     BlameNobody,
 		StepCheck: CheckPass,
 		Decision:  "this host forwards it via {device}, not into the overlay",
 		Reason:    "the sender is not on the {network}",

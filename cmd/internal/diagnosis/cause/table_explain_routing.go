@@ -48,12 +48,14 @@ const (
 var _ = register([]Entry{
 	{
 		ID:        StepNoRoute,
+		Blame:     BlameUplink,
 		StepCheck: CheckRoute,
 		Decision:  dropsWhat,
 		Reason:    "it has no route to {destination}[down:; {down}]",
 	},
 	{
 		ID:        StepRouteRefused,
+		Blame:     BlameVacancy, // Calico discards the free addresses of its block
 		StepCheck: CheckRoute,
 		Decision:  dropsWhat,
 		Reason:    "a route or a routing rule of the type {type} covers {destination}",
@@ -212,6 +214,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepHopSilent,
+		Blame:     BlameVacancy,
 		StepCheck: CheckNeighbor,
 		Decision:  "[what:drops {what}][!what:it does not leave this host]",
 		Reason:    hopSilent,
@@ -275,6 +278,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepNobodyThere,
+		Blame:     BlameVacancy,
 		StepCheck: CheckNeighbor,
 		Decision:  dropsWhat,
 		Reason:    "no device behind {device} has the address {destination}",

@@ -66,6 +66,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepPortClosed,
+		Blame:     BlameServer,
 		StepCheck: CheckListen,
 		Decision:  "{who} refuses it",
 		Reason: "[rule:{rule} redirects {from} to {to}; ]no program listens on port {port} of {destination}" +
@@ -166,6 +167,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepNoReplica,
+		Blame:     BlameServer,
 		StepCheck: "service",
 		Decision:  "the service {service} has no replica that takes connections",
 		Reason:    "{replicas}",
@@ -179,6 +181,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:        StepNoServicePort,
+		Blame:     BlameServer,
 		StepCheck: "service",
 		Decision:  "kube-proxy does not forward it",
 		Reason:    "a ClusterIP takes only the ports of its Service, and no ping",

@@ -75,6 +75,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:       RouteDiverted,
+		Harm:     HarmsRouted,
 		Severity: loss,
 		Problem:  "the routing rule {priority} sends packets for {subnets} to {device}, by table {table}",
 		Effect:   "these containers get no replies from the host or from outside",
@@ -82,6 +83,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:       SubnetOverlap,
+		Harm:     HarmsSubnet,
 		Severity: risk,
 		Problem:  "the subnet {subnet} of the bridge {bridge} overlaps the route to {route} on {device}",
 		Effect:   "packets for these addresses take only one of both devices",

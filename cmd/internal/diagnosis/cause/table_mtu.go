@@ -19,6 +19,7 @@ const (
 var _ = register([]Entry{
 	{
 		ID:       TooWide,
+		Harm:     HarmsLargePackets,
 		Severity: risk,
 		Check:    "tunnel_wide",
 		Problem:  "the uplink {device} carries packets of {size} bytes; that is too little for {devices}",
@@ -55,6 +56,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:       ContainerMTU,
+		Harm:     HarmsLargePackets,
 		Severity: risk,
 		Problem:  "{containers}: the MTU is {mtu}, but {narrow} has only {size}",
 		Effect:   "larger frames are dropped without an ICMP error, so large transfers hang",
@@ -85,6 +87,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:       MTUFixed,
+		Harm:     HarmsLargePackets,
 		Severity: risk,
 		Problem:  "network {network} has the fixed MTU {mtu}, but the path to {peer} leaves {size}",
 		Effect:   "overlayd has to split or reject larger packets",

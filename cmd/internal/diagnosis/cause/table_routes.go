@@ -22,7 +22,8 @@ var _ = register([]Entry{
 			"NetworkManager or systemd-networkd) from managing the devices of containers",
 	},
 	{
-		ID: DefaultRouteNoCarrier,
+		ID:   DefaultRouteNoCarrier,
+		Harm: HarmsDevice,
 		Problem: "the host's default route leaves by {device}, which has no carrier: {route}[hidden:; " +
 			"it hides the default route via {hidden}]",
 		Fix: "connect the device, or run `ip[six: -6] route del default dev {$device}`",

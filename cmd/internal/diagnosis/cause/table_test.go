@@ -112,3 +112,21 @@ func TestParsePlace(t *testing.T) {
 		}
 	}
 }
+
+func TestColumnsAreInherited(t *testing.T) {
+	for id, want := range map[ID]Blame{
+		StepRule:                  BlameRule,
+		StepForwardRule:           BlameRule,
+		StepOwnRule:               BlameNobody,
+		StepPortClosed + ".newer": BlameServer,
+		StepKernel:                BlameHost,
+		"":                        BlameHost,
+	} {
+		if got := id.Blame(); got != want {
+			t.Errorf("%q has the blame %d, want %d", id, got, want)
+		}
+	}
+	if got := TooWideBridge.Harm(); got != HarmsLargePackets {
+		t.Errorf("%s has the harm %d", TooWideBridge, got)
+	}
+}

@@ -17,40 +17,42 @@ import (
 
 // The functions in this file decide whose fault a failure is, and which finding of another rule is its cause.
 
-// weight returns a loss only if the host or the cluster is at fault. A container's own setup, its server and the outside are not
-// theirs.
+// weight returns the severity of attempts whose cause no rule has found.
 func (x failure) weight() string {
-	end := x.end()
-	switch {
-	case x.intended():
+	if x.intended() {
 		return api.WeightNotice
-	case end == nil:
-		vanishesInCluster := x.Trace != nil && !x.Trace.Arrived && (x.Trace.Tunneled || inCluster(x.host, x.Server.Addr()))
-		return severity(vanishesInCluster && x.Silent() && !x.Inbound && !policyMayDeny(x.host, x.Server.Addr()))
-	case x.endsOutside(), cause.ParsePlace(end.Place).IsContainer(), x.lacksServer():
-		return api.WeightRisk
-	case verdict.Is(end, cause.StepRule, cause.StepBridgeRule, cause.StepUnknownRule):
-		return severity(end.Reply) // firewallDrop judges the rules for requests
 	}
-	return api.WeightLoss
+	return severity(x.hostAtFault())
 }
+
+// hostAtFault reports whether the host or the cluster is at fault. A container's own setup, its server and the outside are not theirs.
+func (x failure) hostAtFault() bool {
+	end, server := x.end(), x.Server.Addr()
+	if end == nil {
+		vanishesInCluster := x.Trace != nil && !x.Trace.Arrived && (x.Trace.Tunneled || inCluster(x.host, server))
+		return vanishesInCluster && x.Silent() && !x.Inbound && !policyMayDeny(x.host, server)
+	}
+	if x.endsOutside() || cause.ParsePlace(end.Place).IsContainer() {
+		return false
+	}
+	switch x.blame() {
+	case cause.BlameVacancy:
+		return x.containers[server] != nil
+	case cause.BlameUplink: // a host without IPv6 has no route for it, and one on a closed network has none to the outside
+		return end.Reply || inCluster(x.host, server)
+	case cause.BlameRule: // firewallDrop judges the rules for requests
+		return end.Reply
+	}
+	return x.blame() == cause.BlameHost
+}
+
+func (x failure) blame() cause.Blame { return cause.Of(x.end()).ID.Blame() }
 
 // intended reports whether overlayd stops the attempts because it is configured to.
-func (x failure) intended() bool {
-	return verdict.Is(x.end(), cause.StepPolicy, cause.StepOwnRule, cause.StepICCRule, cause.StepNoEgress, cause.StepOtherNetwork,
-		cause.StepBandwidthExceeded)
-}
+func (x failure) intended() bool { return x.blame() == cause.BlameNobody }
 
-// lacksServer reports whether the host works, and nobody has the address or port that the client asks for.
-func (x failure) lacksServer() bool {
-	end := x.end()
-	nobodyThere := verdict.Is(end, cause.StepHopSilent, cause.StepNobodyThere, cause.StepNoProxyEntry,
-		cause.StepBridgeNoPort, cause.StepHidden, cause.StepRouteRefused) // Calico discards the free addresses of its block
-	noServer := verdict.Is(end, cause.StepPortClosed, cause.StepNoReplica, cause.StepNoServicePort, cause.StepBeyondVeth)
-	// A host without IPv6 has no route for it, and one on a closed network has none to the outside.
-	noUplink := verdict.Is(end, cause.StepNoRoute) && !inCluster(x.host, x.Server.Addr()) && !end.Reply
-	return noServer || noUplink || nobodyThere && x.containers[x.Server.Addr()] == nil
-}
+// endsOnOtherMachine reports whether the attempts end on another node, or outside of the cluster.
+func (x failure) endsOnOtherMachine() bool { return x.node() != "" || x.endsOutside() }
 
 // policyMayDeny reports whether a network policy on another host may drop connections to an address.
 func policyMayDeny(s *facts.Snapshot, to netip.Addr) bool {
@@ -98,7 +100,7 @@ func (x failure) hasSameCause(f *overlaydv1.Finding) bool {
 	if x.Protocol == facts.DNS && end == nil && x.Worst() != facts.NoSuchName {
 		return cause.HasCheck(f, cause.CheckNames) && f.Weight != api.WeightNotice
 	}
-	if end == nil || x.node() != "" || x.endsOutside() {
+	if end == nil || x.endsOnOtherMachine() {
 		return false
 	}
 	if rule := cause.Of(end).Rule(); rule != "" && cause.Of(f).Rule() != "" {
@@ -110,37 +112,46 @@ func (x failure) hasSameCause(f *overlaydv1.Finding) bool {
 
 // endsAt reports whether the trace has ended in the container that a finding is about, or like the finding outside of containers.
 func (x failure) endsAt(f *overlaydv1.Finding) bool {
-	place := cause.ParsePlace(x.place())
-	if x.node() != "" || x.endsOutside() {
+	if x.endsOnOtherMachine() {
 		return false
 	}
+	place := cause.ParsePlace(x.place())
 	if !place.IsContainer() {
 		return !merge.OfContainer(f)
 	}
 	return merge.OfContainer(f) && about(f, place.Name)
 }
 
-// isSubjectOf reports whether a finding has seen or announced a loss at one end of the attempts. A server that refuses them, or a name
-// that does not exist, is a fault of its own.
+// isSubjectOf reports whether a finding has seen or announced a loss of such traffic as the attempts. A server that refuses them, or a
+// name that does not exist, is a fault of its own.
 func (x failure) isSubjectOf(f *overlaydv1.Finding) bool {
-	if f.Weight == api.WeightNotice && !cause.Of(f).ID.Intended() || x.wasRejected() && !cause.HasCheck(f, cause.ConntrackStale) {
+	found, server := cause.Of(f), x.Server.Addr()
+	harmless := f.Weight == api.WeightNotice && !found.ID.Intended()
+	if harmless || x.wasRejected() && !cause.HasCheck(f, cause.ConntrackStale) {
 		return false
 	}
-	switch id := cause.Of(f).ID; {
-	case id.Is(cause.TooWide), id == cause.ContainerMTU, id == cause.MTUFixed:
+	mayEndThere := x.end() == nil || x.endsAt(f)
+	switch found.ID.Harm() {
+	case cause.HarmsLargePackets:
 		return x.Worst() == facts.Stalled
-	case id.Is(cause.SubnetOverlap):
-		return cause.Of(f).Subnet().Contains(x.Server.Addr())
-	case id.Is(cause.SwarmAddress):
-		return verdict.Is(x.end(), cause.NeighborFailed) && inCluster(x.host, x.Server.Addr())
-	case id == cause.DefaultRouteNoCarrier:
-		l := x.host.Host.Link(x.host.Matches[x.Server.Addr()].Link)
-		return l != nil && l.Name == cause.Of(f).Device()
-	case id.Is(cause.RouteDiverted):
-		return x.end() == nil || x.endsAt(f)
+	case cause.HarmsSubnet, cause.HarmsDevice:
+		return cutsOff(x.host, found, server)
+	case cause.HarmsSwarm:
+		return verdict.Is(x.end(), cause.NeighborFailed) && inCluster(x.host, server)
+	case cause.HarmsRouted:
+		return mayEndThere
 	}
 	// A finding about a container's setup causes losses elsewhere too.
-	return about(f, x.subjects()...) && (x.end() == nil || x.endsAt(f) || cause.CheckOf(f).OfContainer())
+	return about(f, x.subjects()...) && (mayEndThere || cause.CheckOf(f).OfContainer())
+}
+
+// cutsOff reports whether an address is in the subnet or behind the device that a cause harms.
+func cutsOff(s *facts.Snapshot, found cause.Cause, a netip.Addr) bool {
+	if found.ID.Harm() == cause.HarmsSubnet {
+		return found.Subnet().Contains(a)
+	}
+	l := s.Host.Link(s.Matches[a].Link)
+	return l != nil && l.Name == found.Device()
 }
 
 func (x failure) wasRejected() bool {
@@ -150,7 +161,7 @@ func (x failure) wasRejected() bool {
 
 // followsFromHost reports whether a loss of the whole host may account for attempts that end on that host, or at no known place.
 func (x failure) followsFromHost(f *overlaydv1.Finding) bool {
-	elsewhere := x.end() != nil && (cause.ParsePlace(x.place()).IsContainer() || x.endsOutside() || x.node() != "")
+	elsewhere := x.end() != nil && (cause.ParsePlace(x.place()).IsContainer() || x.endsOnOtherMachine())
 	ofOthers := merge.OfContainer(f) || cause.HasCheck(f, cause.FirewallDrop, cause.Unanswered)
 	hasOwnCause := x.wasRejected() || x.intended() || x.Detached
 	return f.Weight == api.WeightLoss && !ofOthers && !elsewhere && !hasOwnCause
@@ -181,13 +192,13 @@ func (x failure) supersedes(own, other *overlaydv1.Finding) bool {
 // datagrams without a reply.
 func (x failure) confirms(f *overlaydv1.Finding) string {
 	mayBeOneWay := x.Protocol == facts.UDP && x.end() == nil && !x.Lost
-	ofContainerRule := cause.HasCheck(f, cause.CheckContainerFirewall, cause.CheckContainerListen)
-	mayEndOutside := x.end() == nil && !inCluster(x.host, x.Server.Addr())
-	predicted := cause.CheckOf(f).OfContainer() && !mayEndOutside
-	if !merge.OfContainer(f) { // these two weigh their own evidence
-		predicted = !cause.HasCheck(f, cause.Unanswered, cause.CheckNames)
+	mayBeIntended := mayBeOneWay || x.intended() || cause.HasCheck(f, cause.CheckContainerFirewall, cause.CheckContainerListen)
+	if mayBeIntended || cause.Of(f).Unused() || cause.Of(f).Over() {
+		return api.WeightRisk
 	}
-	mayBeIntended := ofContainerRule || mayBeOneWay || x.intended()
-	inEffect := !cause.Of(f).Unused() && !cause.Of(f).Over()
-	return severity(predicted && inEffect && !mayBeIntended)
+	if !merge.OfContainer(f) { // these two weigh their own evidence
+		return severity(!cause.HasCheck(f, cause.Unanswered, cause.CheckNames))
+	}
+	mayEndOutside := x.end() == nil && !inCluster(x.host, x.Server.Addr())
+	return severity(cause.CheckOf(f).OfContainer() && !mayEndOutside)
 }

@@ -165,20 +165,18 @@ func (c *scene) accounted(s facts.Stall) bool {
 
 // predicts reports whether a stall is the effect that a finding has announced.
 func (c *scene) predicts(f *overlaydv1.Finding, s facts.Stall) bool {
-	switch id := cause.Of(f).ID; {
-	case id.Is(cause.TooWide), id == cause.ContainerMTU, id == cause.MTUFixed:
-		return s.Stuck > s.Small && !cause.Of(f).Unused()
-	case id == cause.MasqueradeMissing:
+	found := cause.Of(f)
+	switch harm := found.ID.Harm(); {
+	case harm == cause.HarmsLargePackets:
+		return s.Stuck > s.Small && !found.Unused()
+	case found.ID == cause.MasqueradeMissing:
 		return about(f, c.in.Name) && s.Opening > 0 && s.Way != nil && s.Way.Gateway.IsValid()
-	case id == cause.DefaultRouteNoCarrier:
-		l := c.Host.Link(c.Matches[s.Remote].Link)
-		return l != nil && l.Name == cause.Of(f).Device()
-	case id.Is(cause.SwarmAddress):
+	case harm == cause.HarmsSwarm:
 		return c.silentHop(s).IsValid() && c.overlayOf(s.Way.Device) != nil
 	case cause.CheckOf(f).OfContainer() && !cause.HasCheck(f, cause.CheckContainerFirewall): // a firewall may be intended
 		return about(f, s.Remote.String()) || !cause.HasCheck(f, cause.CheckContainerListen) && about(f, c.in.Name)
-	case id.Is(cause.SubnetOverlap):
-		return cause.Of(f).Subnet().Contains(s.Remote)
+	case harm == cause.HarmsSubnet, harm == cause.HarmsDevice:
+		return cutsOff(c.Snapshot, found, s.Remote)
 	}
 	return false
 }
