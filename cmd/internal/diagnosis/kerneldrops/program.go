@@ -105,7 +105,6 @@ const lowestInode = 0xe0000000
 //		key, value = the addresses, ports and flags in the headers;
 //		if (reason is skipped, and this is no datagram to a VXLAN port) return;
 //		key.probe = the UDP payload begins like one of overlayd's probes;
-//		if (filter.Port && neither they nor those inside VXLAN have it) return;
 //		key.namespace = that of skb->dev, rx_sk, skb->sk or skb_dst(skb)->dev, whichever exists first;
 //		key, value += devices, packet type, conntrack state, length, mark, MAC addresses, time;
 //		if (!count(flows, key)) count(places, key without addresses and port);
@@ -121,7 +120,7 @@ const lowestInode = 0xe0000000
 //		entry->latest = value.latest;
 //		return true;
 //	}
-func instructions(l *layout, f Filter, skipped []uint32, t tables) asm.Instructions {
+func instructions(l *layout, skipped []uint32, t tables) asm.Instructions {
 	p := &program{layout: l}
 	p.add(asm.Mov.Reg(args, asm.R1), asm.LoadMem(skb, args, 0, asm.DWord), asm.Mov.Imm(asm.R2, 0))
 	var noSocket int32
@@ -156,9 +155,6 @@ func instructions(l *layout, f Filter, skipped []uint32, t tables) asm.Instructi
 		p.at("kept")
 	}
 	p.markProbe()
-	if f.Port != 0 {
-		p.filter(f)
-	}
 	p.place()
 	p.details()
 
@@ -250,43 +246,6 @@ func (p *program) markProbe() {
 	p.at(found)
 	p.add(asm.StoreImm(asm.RFP, keyProbe, 1, asm.Byte))
 	p.at(done)
-}
-
-// filter ends the program unless the packet has the filter's port.
-func (p *program) filter(f Filter) {
-	wanted, v6, inner := p.label(), p.label(), p.label()
-	matches := func(offsets ...int16) {
-		for _, at := range offsets {
-			p.get(asm.R1, at, asm.Half)
-			p.add(asm.JEq.Imm(asm.R1, wire(f.Port), wanted))
-		}
-	}
-	matches(valueSourcePort, keyPort)
-	if f.VXLANPort != 0 {
-		const innerEtherType = 8 + 8 + 12 // after the headers of UDP and VXLAN, and two MAC addresses
-		p.get(asm.R1, keyProtocol, asm.Byte)
-		p.get(asm.R2, keyPort, asm.Half)
-		p.add(asm.JNE.Imm(asm.R1, unix.IPPROTO_UDP, "end"), asm.JNE.Imm(asm.R2, wire(f.VXLANPort), "end"))
-		p.load(object, cursor, innerEtherType, asm.Half)
-		p.add(asm.Add.Imm(cursor, innerEtherType+2), asm.JEq.Imm(object, wire(unix.ETH_P_IPV6), v6),
-			asm.JNE.Imm(object, wire(unix.ETH_P_IP), "end"))
-		p.load(asm.R1, cursor, 0, asm.Byte)
-		p.add(asm.And.Imm(asm.R1, 15), asm.LSh.Imm(asm.R1, 2))
-		p.add(asm.Mov.Reg(object, cursor), asm.Add.Imm(object, 9), asm.Add.Reg(cursor, asm.R1), asm.Ja.Label(inner))
-		p.at(v6)
-		p.add(asm.Mov.Reg(object, cursor), asm.Add.Imm(object, 6), asm.Add.Imm(cursor, 40))
-		p.at(inner)
-		icmp := p.label()
-		p.read(atL4, 8, cursor, 0)
-		p.load(asm.R1, object, 0, asm.Byte) // the inner protocol
-		p.add(asm.JEq.Imm(asm.R1, unix.IPPROTO_ICMP, icmp), asm.JEq.Imm(asm.R1, unix.IPPROTO_ICMPV6, icmp))
-		matches(atL4, atL4+2)
-		p.add(asm.Ja.Label("end"))
-		p.at(icmp)
-		matches(atL4 + 4)
-	}
-	p.add(asm.Ja.Label("end"))
-	p.at(wanted)
 }
 
 // place fills in the namespace and the devices, or ends the program if the packet belongs to no namespace.

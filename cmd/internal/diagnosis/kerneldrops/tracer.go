@@ -23,11 +23,6 @@ const (
 
 // Filter selects drops. The zero value selects all.
 type Filter struct {
-	// Port selects packets with this source port, destination port or ICMP echo identifier.
-	Port uint16
-	// VXLANPort makes Port also select the VXLAN datagrams to this port that carry such a packet. Their Drop describes the
-	// outer headers.
-	VXLANPort uint16
 	// SkipHarmless leaves out the reasons that are always harmless. Datagrams to closed VXLANPorts stay.
 	SkipHarmless bool
 }
@@ -101,7 +96,7 @@ func Open(f Filter) (_ *Tracer, err error) {
 		Name:         "overlayd_drops",
 		Type:         ebpf.RawTracepoint,
 		License:      license,
-		Instructions: instructions(l, f, skipped, t.tables),
+		Instructions: instructions(l, skipped, t.tables),
 	})
 	if err != nil {
 		return nil, err

@@ -69,36 +69,19 @@ func TestTracerFlow(t *testing.T) {
 
 //test:stock
 func TestTracerFilter(t *testing.T) {
-	vxlan := func(etherType, first byte, protocolAt, length int, protocol byte, transport ...byte) []byte {
-		b := make([]byte, 8+14+length)
-		b[20], b[22], b[22+protocolAt] = etherType, first, protocol
-		if first == 0x60 {
-			b[21] = 0xdd
-		}
-		return append(append(b, transport...), make([]byte, 16)...)
-	}
-	inside := Filter{Port: 7, VXLANPort: 4789}
 	for _, c := range []struct {
-		name    string
-		filter  Filter
-		to      string
-		payload []byte
-		want    int
+		name   string
+		filter Filter
+		to     string
+		want   int
 	}{
-		{"source port", Filter{Port: 4000}, "127.0.0.1:9", nil, 1},
-		{"destination port", Filter{Port: 9}, "127.0.0.1:9", nil, 1},
-		{"another port", Filter{Port: 7}, "127.0.0.1:9", nil, 0},
-		{"harmless", Filter{SkipHarmless: true}, "127.0.0.1:9", nil, 0},
-		{"a closed VXLAN port", Filter{SkipHarmless: true}, "127.0.0.1:8472", nil, 1},
-		{"inner TCP", inside, "127.0.0.1:4789", vxlan(8, 0x45, 9, 20, unix.IPPROTO_TCP, 0, 7, 0, 80), 1},
-		{"inner echo", inside, "127.0.0.1:4789", vxlan(8, 0x45, 9, 20, unix.IPPROTO_ICMP, 8, 0, 0, 0, 0, 7), 1},
-		{"inner IPv6", inside, "127.0.0.1:4789", vxlan(0x86, 0x60, 6, 40, unix.IPPROTO_UDP, 0, 80, 0, 7), 1},
-		{"another inner port", inside, "127.0.0.1:4789", vxlan(8, 0x45, 9, 20, unix.IPPROTO_TCP, 0, 8, 0, 80, 0, 7), 0},
-		{"not VXLAN", inside, "127.0.0.1:9", vxlan(8, 0x45, 9, 20, unix.IPPROTO_TCP, 0, 7, 0, 80), 0},
+		{"all", Filter{}, "127.0.0.1:9", 1},
+		{"harmless", Filter{SkipHarmless: true}, "127.0.0.1:9", 0},
+		{"a closed VXLAN port", Filter{SkipHarmless: true}, "127.0.0.1:8472", 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			read := trace(t, c.filter)
-			send(t, linktest.UDP(t, netip.MustParseAddrPort("127.0.0.1:4000")), c.to, c.payload)
+			send(t, linktest.UDP(t, netip.MustParseAddrPort("127.0.0.1:4000")), c.to, nil)
 			if got := read(); len(got) != c.want {
 				t.Errorf("got %+v, want %d", got, c.want)
 			}
@@ -108,7 +91,7 @@ func TestTracerFilter(t *testing.T) {
 
 //test:stock
 func TestTracerTooManyFlows(t *testing.T) {
-	read := trace(t, Filter{Port: 4000})
+	read := trace(t, Filter{})
 	from := linktest.UDP(t, netip.MustParseAddrPort("127.0.0.1:4000"))
 	const flows = maxFlows + 500
 	for i := range uint16(flows) {
@@ -130,7 +113,7 @@ func TestTracerTooManyFlows(t *testing.T) {
 //
 //test:stock
 func TestTracerKeepsNamespacesApart(t *testing.T) {
-	read := trace(t, Filter{Port: 4001})
+	read := trace(t, Filter{})
 	from := netip.MustParseAddrPort("127.0.0.1:4001")
 	scan := func(t *testing.T, socket *net.UDPConn) {
 		for i := range uint16(maxFlows + 1) {
@@ -177,7 +160,7 @@ func TestTracerLeavesOutProbes(t *testing.T) {
 		{"closed port of IPv6", "[::1]:4000", "[::1]:8472"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			read := trace(t, Filter{Port: 4000, SkipHarmless: true})
+			read := trace(t, Filter{SkipHarmless: true})
 			device := &netlink.Vxlan{LinkAttrs: netlink.LinkAttrs{Name: "vx0"}, VxlanId: 42, Port: 4789}
 			linktest.Must(t, netlink.LinkAdd(device), netlink.LinkSetUp(device))
 			from := linktest.UDP(t, netip.MustParseAddrPort(c.from))
