@@ -6,11 +6,11 @@ import (
 	"io/fs"
 
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/internal/diagnosis/fix"
 	"github.com/overlayd/overlayd/internal/kernel/nldump"
+	"github.com/overlayd/overlayd/internal/kernel/rtnl"
 )
 
 // Neighbors is the state of the kernel's neighbour table for one family. All network namespaces share it.
@@ -29,55 +29,31 @@ const (
 )
 
 // ReadNeighbors returns the tables of IPv4 and IPv6.
-func ReadNeighbors() ([]Neighbors, error) {
+func ReadNeighbors() (out []Neighbors, err error) {
 	const header = 4 // struct ndtmsg
-	answers, err := nldump.Retry(func() ([][]byte, error) {
-		req := nl.NewNetlinkRequest(unix.RTM_GETNEIGHTBL, unix.NLM_F_DUMP)
-		req.AddRawData(make([]byte, header)) // of all families
-		return req.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGHTBL)
-	})
+	var conn rtnl.Conn
+	defer conn.Close()
+	answers, err := conn.Dump(unix.RTM_GETNEIGHTBL, make([]byte, header)) // of all families
 	if err != nil {
 		return nil, fmt.Errorf("read the neighbour tables: %w", err)
 	}
-	var out []Neighbors
 	for _, a := range answers {
-		if len(a) < header {
+		attrs := rtnl.Parse(a[min(header, len(a)):])
+		n := Neighbors{Name: unix.ByteSliceToString(attrs[attrName]), Limit: attrs.Uint32(attrThresh3)}
+		config, stats := attrs[attrConfig], attrs[attrStats]
+		if len(config) < configEntries+4 || n.Limit == 0 { // the message about a single device has no ndt_config
 			continue
 		}
-		n, whole, err := parseNeighborTable(a[header:])
-		if err != nil {
-			return nil, fmt.Errorf("read the neighbour tables: %w", err)
+		n.Entries = binary.NativeEndian.Uint32(config[configEntries:])
+		if len(stats) >= statsTableFull+8 {
+			n.Overflows = binary.NativeEndian.Uint64(stats[statsTableFull:])
 		}
-		if whole && n.Limit > 0 {
-			if n.nearlyFull() {
-				n.Entries -= min(n.Entries, permanent(n.family()))
-			}
-			out = append(out, n)
+		if n.nearlyFull() {
+			n.Entries -= min(n.Entries, permanent(n.family()))
 		}
+		out = append(out, n)
 	}
 	return out, nil
-}
-
-// parseNeighborTable parses the attributes of an RTM_NEWNEIGHTBL message. whole is false for the message about a single device,
-// which has no ndt_config.
-func parseNeighborTable(data []byte) (n Neighbors, whole bool, err error) {
-	attrs, err := nl.ParseRouteAttr(data)
-	if err != nil {
-		return n, false, err
-	}
-	for _, x := range attrs {
-		switch v := x.Value; {
-		case x.Attr.Type == attrName:
-			n.Name = nl.BytesToString(v)
-		case x.Attr.Type == attrThresh3 && len(v) >= 4:
-			n.Limit = binary.NativeEndian.Uint32(v)
-		case x.Attr.Type == attrConfig && len(v) >= configEntries+4:
-			n.Entries, whole = binary.NativeEndian.Uint32(v[configEntries:]), true
-		case x.Attr.Type == attrStats && len(v) >= statsTableFull+8:
-			n.Overflows = binary.NativeEndian.Uint64(v[statsTableFull:])
-		}
-	}
-	return n, whole, nil
 }
 
 // nearlyFull reports whether the table is worth a finding.

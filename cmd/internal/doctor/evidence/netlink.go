@@ -20,19 +20,7 @@ func dumpSockets(request []byte, each func(message []byte)) {
 
 // attributes yields the netlink attributes that follow a header of the given length.
 func attributes(message []byte, header int) iter.Seq2[uint16, []byte] {
-	return func(yield func(uint16, []byte) bool) {
-		for b := message[min(header, len(message)):]; len(b) >= unix.SizeofNlAttr; {
-			length := int(binary.NativeEndian.Uint16(b))
-			if length < unix.SizeofNlAttr || length > len(b) {
-				return
-			}
-			kind := binary.NativeEndian.Uint16(b[2:]) &^ unix.NLA_F_NESTED
-			if !yield(kind, b[unix.SizeofNlAttr:length]) {
-				return
-			}
-			b = b[min((length+3)&^3, len(b)):]
-		}
-	}
+	return rtnl.All(message[min(header, len(message)):])
 }
 
 // word and long return 0 past the end, as the structures of older kernels are shorter.
