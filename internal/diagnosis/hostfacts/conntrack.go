@@ -30,7 +30,7 @@ const (
 // ReadTracking returns the current state, without Predictable. It is zero if conntrack is not loaded.
 func ReadTracking() Tracking {
 	entries, limit := number(sysctl.Get(entriesSysctl)), number(sysctl.Get(limitSysctl))
-	sums := parseCounts(procfile.Read(countsFile))
+	sums := ConntrackCounts()
 	if len(sums) == 0 && limit > 0 { // a kernel without CONFIG_NF_CONNTRACK_PROCFS
 		counts, _ := ctflow.Counts()
 		sums = map[string]uint64{
@@ -48,6 +48,9 @@ func ReadTracking() Tracking {
 		Collided: collided,
 	}
 }
+
+// ConntrackCounts returns the statistics of conntrack by the names of their columns. It is empty without their file in /proc.
+func ConntrackCounts() map[string]uint64 { return parseCounts(procfile.Read(countsFile)) }
 
 // number parses a decimal number, and returns 0 on error.
 func number(text string) uint64 {

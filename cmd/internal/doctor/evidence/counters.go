@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
+	"github.com/overlayd/overlayd/internal/diagnosis/hostfacts"
 	"github.com/overlayd/overlayd/internal/kernel/procfile"
 )
 
@@ -66,7 +67,9 @@ func (r *reader) read(host bool) reading {
 		}
 		out.set(facts.Counter{Name: name}, share)
 	}
-	readConntrack(out)
+	tracking := hostfacts.ConntrackCounts()
+	out.set(facts.Counter{Name: facts.ConntrackDrops}, facts.Share{Count: tracking["drop"]})
+	out.set(facts.Counter{Name: facts.ConntrackClashes}, facts.Share{Count: tracking["insert_failed"]})
 	if host {
 		if sums := sumColumns(procfile.Read(procNet + "softnet_stat")); len(sums) > 1 {
 			out.set(facts.Counter{Name: facts.BacklogDrops}, facts.Share{Count: sums[1], Of: sums[0] + sums[1]})
@@ -77,21 +80,6 @@ func (r *reader) read(host bool) reading {
 		out.set(facts.Counter{Name: facts.SocketDrops, Socket: s.Inode}, facts.Share{Count: s.Drops})
 	}
 	return out
-}
-
-// readConntrack adds the counters of conntrack. Their file has a header, and a row for each CPU.
-func readConntrack(out reading) {
-	header, rows, ok := strings.Cut(procfile.Read(procNet+"stat/nf_conntrack"), "\n")
-	if !ok {
-		return
-	}
-	sums := sumColumns(rows)
-	for i, column := range strings.Fields(header) {
-		name := "conntrack." + column
-		if i < len(sums) && (name == facts.ConntrackDrops || name == facts.ConntrackClashes) {
-			out.set(facts.Counter{Name: name}, facts.Share{Count: sums[i]})
-		}
-	}
 }
 
 func (r reading) set(c facts.Counter, s facts.Share) {
