@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/rawip"
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
@@ -49,10 +50,8 @@ type probeSocket struct {
 
 func openProbeSocket(kind, protocol int, to netip.AddrPort) (probeSocket, error) {
 	family, level, discover, report := unix.AF_INET6, unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER, unix.IPV6_RECVERR
-	var address unix.Sockaddr = &unix.SockaddrInet6{Addr: to.Addr().As16(), Port: int(to.Port())}
 	if to.Addr().Is4() {
 		family, level, discover, report = unix.AF_INET, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_RECVERR
-		address = &unix.SockaddrInet4{Addr: to.Addr().As4(), Port: int(to.Port())}
 	}
 	fd, err := unix.Socket(family, kind|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, protocol)
 	if err != nil {
@@ -60,7 +59,7 @@ func openProbeSocket(kind, protocol int, to netip.AddrPort) (probeSocket, error)
 	}
 	err = cmp.Or(
 		unix.SetsockoptInt(fd, level, discover, unix.IP_PMTUDISC_PROBE),
-		unix.Connect(fd, address),
+		unix.Connect(fd, rawip.Sockaddr(to)),
 		unix.SetsockoptInt(fd, level, report, 1), // last, because an unconnected raw socket would get the errors about all hosts
 	)
 	if err != nil {

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/rawip"
 	"github.com/overlayd/overlayd/dataplane/checksum"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/kernel/route"
@@ -62,7 +63,7 @@ func Ping(to netip.Addr) error { return echo(to, smallest) }
 
 // SYN sends one SYN without data from the calling thread's namespace. It returns nil if the host accepts or refuses it, and
 // os.ErrDeadlineExceeded if the host is silent. No connection comes of it.
-func SYN(to netip.AddrPort) error { return syn(to, ipLen(to.Addr())+header.TCPMinLen) }
+func SYN(to netip.AddrPort) error { return syn(to, rawip.HeaderLen(to.Addr())+header.TCPMinLen) }
 
 // AnswersSYN is like SYN, but repeats a probe that is lost.
 func AnswersSYN(to netip.AddrPort) bool {
@@ -70,16 +71,9 @@ func AnswersSYN(to netip.AddrPort) bool {
 	return probe.try(to.Addr(), 0) == nil
 }
 
-func ipLen(a netip.Addr) int {
-	if a.Is4() {
-		return header.IPv4MinLen
-	}
-	return header.IPv6Len
-}
-
 // echo needs CAP_NET_RAW, or a group in net.ipv4.ping_group_range.
 func echo(to netip.Addr, size int) (err error) {
-	b, protocol := make([]byte, size-ipLen(to)), unix.IPPROTO_ICMP
+	b, protocol := make([]byte, size-rawip.HeaderLen(to)), unix.IPPROTO_ICMP
 	b[0] = header.ICMPEcho
 	if to.Is6() {
 		b[0], protocol = header.ICMPv6Echo, unix.IPPROTO_ICMPV6
@@ -115,7 +109,7 @@ func synFrom(port uint16, to netip.AddrPort, size int) error {
 	if err != nil {
 		return err
 	}
-	t := header.TCP(make([]byte, size-ipLen(to.Addr())))
+	t := header.TCP(make([]byte, size-rawip.HeaderLen(to.Addr())))
 	t.SetSrcPort(port)
 	t.SetDstPort(to.Port())
 	t.SetSeq(rand.Uint32())
@@ -138,7 +132,7 @@ func acknowledges(segment, sent header.TCP) bool {
 // closedPort needs no privilege.
 func closedPort(to netip.Addr, size int) error {
 	const traceroute = 33434
-	payload := make([]byte, size-ipLen(to)-header.UDPLen)
+	payload := make([]byte, size-rawip.HeaderLen(to)-header.UDPLen)
 	err := exchange(unix.SOCK_DGRAM, 0, netip.AddrPortFrom(to, traceroute), payload, func([]byte) bool { return true })
 	if errors.Is(err, unix.ECONNREFUSED) {
 		return nil

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/rawip"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
@@ -143,7 +144,7 @@ func (t *Track) remote(from *sighting, s *overlaydv1.Step) *overlaydv1.Step {
 // reported ends the fate with an ICMP error that came from elsewhere about a packet, if there is one.
 func (t *Track) reported(f *Fate, sent *sighting) bool {
 	i := slices.IndexFunc(t.sightings, func(s sighting) bool {
-		if s.role != report || s.out || s.complaint() == tooBig {
+		if s.role != report || s.out || s.complaint == rawip.TooBig {
 			return false
 		}
 		return s.quoted.Flow == sent.Flow || sent.outer.valid() && s.quoted.handled() == sent.outer
@@ -152,27 +153,27 @@ func (t *Track) reported(f *Fate, sent *sighting) bool {
 		return false
 	}
 	e := &t.sightings[i]
-	about, complaint := e.quoted.handled(), e.complaint()
+	about, complaint := e.quoted.handled(), e.complaint
 	args := cause.Args{
-		"what": sent.role, "error": complaint, "prohibited": complaint == prohibited,
+		"what": sent.role, "error": complaint, "prohibited": complaint == rawip.Prohibited,
 		"sender": e.Src.Addr(), "destination": about.Dst.Addr(), "port": about.Dst.Port(),
 	}
 	tunnel := sent.outer.valid() && about == sent.outer
 	if tunnel {
 		args["vtep"] = about.Dst
 	}
-	closed := complaint == noPort && about.Protocol == header.ProtoUDP && e.Src.Addr() == about.Dst.Addr()
+	closed := complaint == rawip.NoPort && about.Protocol == header.ProtoUDP && e.Src.Addr() == about.Dst.Addr()
 	id := cause.StepICMPError
 	switch {
 	case closed && tunnel:
 		id = cause.StepVXLANRefused
 	case closed:
 		id = cause.StepICMPClosed
-	case complaint == noPort, complaint == prohibited:
+	case complaint == rawip.NoPort, complaint == rawip.Prohibited:
 		id = cause.StepICMPRejected
-	case complaint == expired:
+	case complaint == rawip.Expired:
 		id = cause.StepICMPExpired
-	case complaint == incomplete:
+	case complaint == rawip.Incomplete:
 		id = cause.StepICMPIncomplete
 	}
 	f.End = t.remote(e, verdict.Drops(id, args))

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/rawip"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
@@ -34,7 +35,7 @@ func refusedBy(sender string, icmpType, code uint8) func(*site) {
 	return func(w *site) {
 		w.out()
 		from := flowOf(header.ProtoICMP, sender+":0", "10.244.1.2:0")
-		w.pass(packet{Flow: from, kind: reporting, icmpType: icmpType, icmpCode: code, quoted: &packet{Flow: w.flow}}, nil, w.uplink)
+		w.pass(packet{Flow: from, kind: reporting, complaint: rawip.ComplaintOf(header.ProtoICMP, icmpType, code), quoted: &packet{Flow: w.flow}}, nil, w.uplink)
 	}
 }
 
@@ -141,11 +142,11 @@ var fates = map[string]struct {
 	"it enters a VPN":      {web, func(w *site) { w.uplink.Kind = "tuntap"; w.out() }, "unknown path this host", "cannot see"},
 	"an overrun":           {toDB, func(w *site) { delivered(w); w.observer.overrun = true }, "unknown listen container db", "busy"},
 
-	"a reject rule": {web, refusedBy("10.244.2.2", unreachable4, 3), "drops firewall that host", "reject rule"},
-	"prohibited":    {web, refusedBy("10.244.2.2", unreachable4, 10), "drops firewall that host", "prohibited"},
-	"unreachable":   {web, refusedBy("192.0.2.254", unreachable4, 1), "drops path that host", "no route"},
-	"expired":       {web, refusedBy("192.0.2.254", expired4, 0), "drops path that host", "TTL"},
-	"reassembly":    {web, refusedBy("10.244.2.2", expired4, 1), "drops path that host", "first fragment"},
+	"a reject rule": {web, refusedBy("10.244.2.2", header.ICMPUnreachable, 3), "drops firewall that host", "reject rule"},
+	"prohibited":    {web, refusedBy("10.244.2.2", header.ICMPUnreachable, 10), "drops firewall that host", "prohibited"},
+	"unreachable":   {web, refusedBy("192.0.2.254", header.ICMPUnreachable, 1), "drops path that host", "no route"},
+	"expired":       {web, refusedBy("192.0.2.254", header.ICMPTimeExceeded, 0), "drops path that host", "TTL"},
+	"reassembly":    {web, refusedBy("10.244.2.2", header.ICMPTimeExceeded, 1), "drops path that host", "first fragment"},
 
 	"nothing comes":    {inbound, func(w *site) { w.origin = nil }, "unknown send this host", "not seen"},
 	"the reply leaves": {inbound, served(tunnels[0]), "unknown answer path to 192.0.2.2", "intact"},

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/rawip"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/addr"
@@ -123,7 +124,7 @@ func frame(src, dst addr.MAC, ip []byte) []byte {
 // ipPacket builds a SYN, a ping of a size, or a datagram with a payload.
 func ipPacket(f Flow, payload []byte, size int) []byte {
 	p := vtep.Packet{Src: f.Src.Addr(), Dst: f.Dst.Addr(), Protocol: f.Protocol, SrcPort: f.Src.Port(), DstPort: f.Dst.Port()}
-	start := ipHeaderLen(p.Dst)
+	start := rawip.HeaderLen(p.Dst)
 	switch f.Protocol {
 	case header.ProtoICMP:
 		return p.Bytes(size)
@@ -152,7 +153,7 @@ func sendRaw(to netip.Addr, b []byte) error {
 		return fmt.Errorf("open a raw socket: %w", err)
 	}
 	defer unix.Close(fd)
-	if err := unix.Sendto(fd, b, 0, sockaddr(netip.AddrPortFrom(to, 0))); err != nil {
+	if err := unix.Sendto(fd, b, 0, rawip.Sockaddr(netip.AddrPortFrom(to, 0))); err != nil {
 		return fmt.Errorf("send to %v: %w", to, err)
 	}
 	return nil

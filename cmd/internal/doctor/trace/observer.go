@@ -11,10 +11,10 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/kerneldrops"
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/rawip"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep/link"
@@ -87,25 +87,12 @@ func (o *Observer) add(p *Place) error {
 		}
 		o.sockets = append(o.sockets, unix.PollFd{Fd: int32(fd), Events: unix.POLLIN})
 		_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, 4<<20) // an overrun is reported
-		all := binary.NativeEndian.Uint16(be.AppendUint16(nil, unix.ETH_P_ALL))
 		return errors.Join(
-			attach(fd, filter(nil, nil, nil, nil)),
+			rawip.Filter(fd, filter(nil, nil, nil, nil)),
 			unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_TIMESTAMPNS_NEW, 1),
-			unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: all}),
+			rawip.Listen(fd, 0),
 		)
 	})
-}
-
-func attach(fd int, program []bpf.Instruction) error {
-	raw, err := bpf.Assemble(program)
-	if err != nil {
-		return err
-	}
-	code := make([]unix.SockFilter, len(raw))
-	for i, r := range raw {
-		code[i] = unix.SockFilter{Code: r.Op, Jt: r.Jt, Jf: r.Jf, K: r.K}
-	}
-	return unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(code)), Filter: &code[0]})
 }
 
 // Close ends the observation.
@@ -184,7 +171,7 @@ func (o *Observer) Expect(f Flow) (*Track, error) {
 	}
 	program := filter(ports[header.ProtoTCP], servers, ports[header.ProtoUDP], clients)
 	for _, s := range o.sockets {
-		if err := attach(int(s.Fd), program); err != nil {
+		if err := rawip.Filter(int(s.Fd), program); err != nil {
 			return nil, fmt.Errorf("filter a packet socket: %w", err)
 		}
 	}

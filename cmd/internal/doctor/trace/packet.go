@@ -1,13 +1,13 @@
 package trace
 
 import (
-	"cmp"
 	"encoding/binary"
 	"hash/fnv"
 	"net/netip"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/rawip"
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/header"
 )
@@ -59,8 +59,8 @@ type packet struct {
 	vni   uint32
 
 	// These describe an ICMP error.
-	icmpType, icmpCode uint8
-	quoted             *packet
+	complaint rawip.Complaint
+	quoted    *packet
 }
 
 // handled returns the flow that the IP stack sees.
@@ -108,10 +108,12 @@ func parseIP(b []byte, depth int) (p packet, ok bool) {
 	if depth > maxDepth {
 		return p, false
 	}
-	id, body := p.readIPHeader(b)
+	ip := rawip.Parse(b)
+	body := ip.Body
 	if len(body) < header.UDPLen {
 		return p, false
 	}
+	p.Flow, p.size, p.ttl = Flow{ip.Protocol, netip.AddrPortFrom(ip.Src, 0), netip.AddrPortFrom(ip.Dst, 0)}, ip.Size, ip.TTL
 	// Up to 8 bytes after the UDP or ICMP header go into the token. The end of a short frame may be padding, which must not.
 	const sampleLen = 8
 	headerLen := len(b) - len(body)
@@ -132,7 +134,7 @@ func parseIP(b []byte, depth int) (p packet, ok bool) {
 		const isResponse = 0x80 // the QR bit of DNS
 		p.query = len(sample) > 2 && be.Uint16(sample) == queryID && sample[2]&isResponse == 0
 		udpLength := body[4:6]
-		p.token = digest(id, udpLength, sample)
+		p.token = digest(ip.ID, udpLength, sample)
 		return p, true
 	case unix.IPPROTO_IPIP:
 		inner, ok := parseIP(body, depth+1)
@@ -143,24 +145,6 @@ func parseIP(b []byte, depth int) (p packet, ok bool) {
 		return p, ok
 	}
 	return p, false
-}
-
-// readIPHeader returns the IPv4 ID or the IPv6 flow label, and the bytes after the header. Both are nil if b is no IP packet, or an
-// IPv4 fragment other than the first.
-func (p *packet) readIPHeader(b []byte) (id, body []byte) {
-	const fragmentOffset = 0x1fff
-	switch {
-	case len(b) >= header.IPv4MinLen && b[0]>>4 == 4 && be.Uint16(b[6:])&fragmentOffset == 0:
-		p.Flow = Flow{Protocol: b[9], Src: portless(b[12:16]), Dst: portless(b[16:20])}
-		p.size, p.ttl = int(be.Uint16(b[2:])), b[8]
-		headerLen := 4 * int(b[0]&0xf)
-		return b[4:6], b[min(headerLen, len(b)):]
-	case len(b) >= header.IPv6Len && b[0]>>4 == 6:
-		p.Flow = Flow{Protocol: b[6], Src: portless(b[8:24]), Dst: portless(b[24:40])}
-		p.size, p.ttl = header.IPv6Len+int(be.Uint16(b[4:])), b[7]
-		return b[1:4], b[header.IPv6Len:]
-	}
-	return nil, nil
 }
 
 func (p *packet) setPorts(src, dst uint16) {
@@ -180,8 +164,8 @@ func parseVXLAN(b []byte, depth int) (inner packet, ok bool) {
 
 // readICMP reads a ping, neighbour discovery or an error, of either family. It reports false for any other message.
 func (p *packet) readICMP(b, sample []byte, depth int) bool {
-	const advertisement, targetEnd = solicitation + 1, 24
-	six := p.Protocol == header.ProtoICMPv6
+	const targetEnd = header.NDNeighborLen
+	six, complaint := p.Protocol == header.ProtoICMPv6, rawip.ComplaintOf(p.Protocol, b[0], b[1])
 	switch t := b[0]; {
 	case !six && t == header.ICMPEcho, six && t == header.ICMPv6Echo:
 		p.setPorts(be.Uint16(b[4:]), 0)
@@ -190,28 +174,21 @@ func (p *packet) readICMP(b, sample []byte, depth int) bool {
 	case !six && t == header.ICMPEchoReply, six && t == header.ICMPv6EchoReply:
 		p.setPorts(0, be.Uint16(b[4:]))
 		p.Protocol, p.kind = header.ProtoICMP, answering
-	case six && t == solicitation && len(b) >= targetEnd:
+	case six && t == header.ICMPv6NeighborSol && len(b) >= targetEnd:
 		p.Protocol, p.Dst = protoNeighbor, portless(b[8:targetEnd])
-	case six && t == advertisement && len(b) >= targetEnd:
+	case six && t == header.ICMPv6NeighborAdv && len(b) >= targetEnd:
 		p.Protocol, p.kind = protoNeighbor, answering
 		p.Src = portless(b[8:targetEnd])
-	case !six && (t == unreachable4 || t == expired4), six && t <= expired6:
+	case complaint != "":
 		quoted, ok := parseIP(b[header.ICMPLen:], depth+1)
 		p.Protocol, p.kind = header.ProtoICMP, reporting
-		p.icmpType, p.icmpCode, p.quoted = t, b[1], &quoted
+		p.complaint, p.quoted = complaint, &quoted
 		return ok
 	default:
 		return false
 	}
 	return true
 }
-
-// Types of ICMP (RFC 792) and ICMPv6 (RFC 4443, RFC 4861).
-const (
-	unreachable4, expired4          = 3, 11
-	unreachable6, tooBig6, expired6 = 1, 2, 3
-	solicitation                    = 135
-)
 
 func (p *packet) readTCP(b []byte) {
 	p.token = be.Uint32(b[4:])
@@ -234,34 +211,4 @@ func digest(parts ...[]byte) uint32 {
 		h.Write(b)
 	}
 	return h.Sum32()
-}
-
-// complaint says what an ICMP error reports.
-type complaint string
-
-const (
-	noRoute    complaint = "network unreachable"
-	noHost     complaint = "host unreachable"
-	noPort     complaint = "port unreachable"
-	tooBig     complaint = "packet too big"
-	prohibited complaint = "administratively prohibited"
-	expired    complaint = "time exceeded"
-	incomplete complaint = "fragment reassembly time exceeded"
-)
-
-func (p *packet) complaint() complaint {
-	const reassemblyCode = 1
-	codes := map[uint8]complaint{0: noRoute, 1: noHost, 3: noPort, 4: tooBig}
-	switch six := p.Src.Addr().Is6(); {
-	case six && p.icmpType == tooBig6:
-		return tooBig
-	case six && p.icmpType == expired6, !six && p.icmpType == expired4:
-		if p.icmpCode == reassemblyCode {
-			return incomplete
-		}
-		return expired
-	case six:
-		codes = map[uint8]complaint{0: noRoute, 3: noHost, 4: noPort}
-	}
-	return cmp.Or(codes[p.icmpCode], prohibited)
 }

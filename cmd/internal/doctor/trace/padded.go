@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/rawip"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/vtep"
 )
@@ -19,7 +20,7 @@ type synAnswers struct{ fitting, full int }
 // sendPaddedSYNs sends SYNs of two sizes, in bytes of IP, to the probe's server. The smaller ones show whether the path lets padding pass
 // at all. The client's kernel resets each answer, so no connection comes of it, and no application reads the padding.
 func (p *Probe) sendPaddedSYNs(ctx context.Context, fitting, full int) (answers synAnswers) {
-	fitting = max(fitting, ipHeaderLen(p.flow.Dst.Addr())+header.TCPMinLen+1)
+	fitting = max(fitting, rawip.HeaderLen(p.flow.Dst.Addr())+header.TCPMinLen+1)
 	for range synRounds {
 		large, small := p.sendPaddedSYN(full), p.sendPaddedSYN(fitting)
 		p.observer.until(ctx, 4*pingTime, small.over)
@@ -71,14 +72,14 @@ func (s *paddedSYN) send(size int) error {
 	if err := unix.SetsockoptInt(s.raw, level, option, unix.IP_PMTUDISC_DO); err != nil { // IPv6 has the same value
 		return err
 	}
-	if err := unix.Bind(s.raw, sockaddr(netip.AddrPortFrom(src.Addr(), 0))); err != nil {
+	if err := unix.Bind(s.raw, rawip.Sockaddr(netip.AddrPortFrom(src.Addr(), 0))); err != nil {
 		return err
 	}
-	if err := unix.Connect(s.raw, sockaddr(netip.AddrPortFrom(dst.Addr(), 0))); err != nil {
+	if err := unix.Connect(s.raw, rawip.Sockaddr(netip.AddrPortFrom(dst.Addr(), 0))); err != nil {
 		return err
 	}
 	syn := vtep.Packet{Src: src.Addr(), Dst: dst.Addr(), Protocol: header.ProtoTCP, SrcPort: src.Port(), DstPort: dst.Port()}
-	_, err = unix.Write(s.raw, syn.Bytes(size)[ipHeaderLen(dst.Addr()):])
+	_, err = unix.Write(s.raw, syn.Bytes(size)[rawip.HeaderLen(dst.Addr()):])
 	return err
 }
 

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/kerneldrops"
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/rawip"
 	"github.com/overlayd/overlayd/dataplane/checksum"
 	"github.com/overlayd/overlayd/dataplane/header"
 )
@@ -85,7 +86,7 @@ func (p *Probe) open(f *Flow) (err error) {
 	if f.Protocol == header.ProtoICMP {
 		f.Src = netip.AddrPortFrom(source, uint16(1+rand.N(1<<16-1)))
 		if p.source.IsValid() {
-			if err := unix.Bind(p.fd, sockaddr(netip.AddrPortFrom(source, 0))); err != nil {
+			if err := unix.Bind(p.fd, rawip.Sockaddr(netip.AddrPortFrom(source, 0))); err != nil {
 				return err
 			}
 		}
@@ -94,7 +95,7 @@ func (p *Probe) open(f *Flow) (err error) {
 		}
 		return unix.SetsockoptInt(p.fd, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_DO)
 	}
-	if err := unix.Bind(p.fd, sockaddr(f.Src)); err != nil {
+	if err := unix.Bind(p.fd, rawip.Sockaddr(f.Src)); err != nil {
 		return err
 	}
 	at, err := unix.Getsockname(p.fd)
@@ -105,13 +106,6 @@ func (p *Probe) open(f *Flow) (err error) {
 		f.Src = netip.AddrPortFrom(source, uint16(a.Port))
 	}
 	return err
-}
-
-func sockaddr(a netip.AddrPort) unix.Sockaddr {
-	if a.Addr().Is4() {
-		return &unix.SockaddrInet4{Port: int(a.Port()), Addr: a.Addr().As4()}
-	}
-	return &unix.SockaddrInet6{Port: int(a.Port()), Addr: a.Addr().As16()}
 }
 
 // Flow returns the flow of the test packet.
@@ -131,7 +125,7 @@ func (p *Probe) Close() {
 // Fire sends the packet.
 func (p *Probe) Fire() {
 	if p.failed == nil && p.attempts == 0 {
-		if err := unix.Connect(p.fd, sockaddr(p.flow.Dst)); !errors.Is(err, unix.EINPROGRESS) {
+		if err := unix.Connect(p.fd, rawip.Sockaddr(p.flow.Dst)); !errors.Is(err, unix.EINPROGRESS) {
 			p.failed = err
 		}
 	}
@@ -154,16 +148,9 @@ func payload(f Flow) []byte {
 	return append(be.AppendUint16(nil, queryID), 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1)
 }
 
-func ipHeaderLen(a netip.Addr) int {
-	if a.Is4() {
-		return header.IPv4MinLen
-	}
-	return header.IPv6Len
-}
-
 // ping sends an echo request of a size, which is also its sequence number.
 func (p *Probe) ping(size int) error {
-	b := make([]byte, max(size-ipHeaderLen(p.flow.Dst.Addr()), header.ICMPLen+8))
+	b := make([]byte, max(size-rawip.HeaderLen(p.flow.Dst.Addr()), header.ICMPLen+8))
 	be.PutUint16(b[4:], p.flow.Src.Port())
 	be.PutUint16(b[6:], uint16(size))
 	be.PutUint16(b[8:], p.flow.Src.Port()) // NAT does not change this copy
@@ -260,7 +247,7 @@ func (p *Probe) renewNeighborRequest(ctx context.Context) {
 	datagram := &Probe{fd: -1, source: p.source}
 	defer datagram.Close()
 	f := Flow{header.ProtoUDP, netip.AddrPortFrom(p.source, 0), netip.AddrPortFrom(p.flow.Dst.Addr(), discardPort)}
-	if p.origin.ns.Do(func() error { return datagram.open(&f) }) == nil && unix.Sendto(datagram.fd, nil, 0, sockaddr(f.Dst)) == nil {
+	if p.origin.ns.Do(func() error { return datagram.open(&f) }) == nil && unix.Sendto(datagram.fd, nil, 0, rawip.Sockaddr(f.Dst)) == nil {
 		p.observer.linger(context.WithoutCancel(ctx), 50*time.Millisecond)
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/kerneldrops"
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/rawip"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
 	"github.com/overlayd/overlayd/controlplane/api"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
@@ -74,7 +75,7 @@ func (p *Probe) pingFullSize(ctx context.Context, to netip.Addr) (Size, error) {
 	if !p.observer.until(ctx, 4*pingTime, ping.over) || !ping.answered {
 		return Size{}, nil
 	}
-	wait, small := pingTime+2*time.Since(begin), ipHeaderLen(to)+2*header.ICMPLen
+	wait, small := pingTime+2*time.Since(begin), rawip.HeaderLen(to)+2*header.ICMPLen
 	// burst sends pings of some sizes, and returns the sizes of the replies once they are enough.
 	burst := func(sizes []int, enough func(back []int) bool) (back []int) {
 		for _, size := range sizes {
@@ -200,7 +201,7 @@ func (p *Probe) pathMTU() int {
 	if p.flow.Dst.Addr().Is6() {
 		level, option = unix.IPPROTO_IPV6, unix.IPV6_MTU
 	}
-	_ = unix.Connect(p.fd, sockaddr(p.flow.Dst)) // looks the route up again
+	_ = unix.Connect(p.fd, rawip.Sockaddr(p.flow.Dst)) // looks the route up again
 	mtu, _ := unix.GetsockoptInt(p.fd, level, option)
 	return min(max(mtu, 68), math.MaxUint16)
 }
@@ -212,5 +213,5 @@ func (p *Probe) segmentSize() int {
 		return math.MaxUint16
 	}
 	const timestamps, timestampsLen = 1, 12 // TCPI_OPT_TIMESTAMPS
-	return int(info.Snd_mss) + ipHeaderLen(p.flow.Dst.Addr()) + header.TCPMinLen + timestampsLen*int(info.Options&timestamps)
+	return int(info.Snd_mss) + rawip.HeaderLen(p.flow.Dst.Addr()) + header.TCPMinLen + timestampsLen*int(info.Options&timestamps)
 }

@@ -210,7 +210,8 @@ func (t *Track) isOf(d kerneldrops.Drop, r role, f Flow) bool {
 	case f.Protocol == protoNeighbor && f.Dst.Addr().Is4():
 		return d.EtherType == unix.ETH_P_ARP && d.Source == f.Src.Addr() && d.Destination == f.Dst.Addr()
 	case f.Protocol == protoNeighbor:
-		return d.Protocol == header.ProtoICMPv6 && d.ICMPType == solicitation+uint8(r-question) && d.Source == f.Src.Addr()
+		kind := header.ICMPv6NeighborSol + uint8(r-question)
+		return d.Protocol == header.ProtoICMPv6 && d.ICMPType == kind && d.Source == f.Src.Addr()
 	case protocol != f.Protocol:
 		return false
 	case protocol == header.ProtoICMP && r == reply:

@@ -66,15 +66,15 @@ func filter(muted []side) []bpf.Instruction {
 	code = append(code, four...)
 	code = append(code, bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.ETH_P_IPV6, SkipTrue: 1}, reject)
 	code = append(code, six...)
-	for _, icmp := range []struct{ protocol, unreachable, expired uint32 }{
-		{uint32(header.ProtoICMP), unreachable4, expired4},
-		{uint32(header.ProtoICMPv6), unreachable6, expired6},
+	for _, icmp := range []struct{ protocol, unreachable, expired uint8 }{
+		{header.ProtoICMP, header.ICMPUnreachable, header.ICMPTimeExceeded},
+		{header.ProtoICMPv6, header.ICMPv6Unreachable, header.ICMPv6TimeExceeded},
 	} {
 		code = append(code,
-			is(icmp.protocol, 5),
+			is(uint32(icmp.protocol), 5),
 			bpf.LoadIndirect{Off: 0, Size: 1},
-			bpf.JumpIf{Cond: bpf.JumpEqual, Val: icmp.unreachable, SkipTrue: 1},
-			is(icmp.expired, 1),
+			bpf.JumpIf{Cond: bpf.JumpEqual, Val: uint32(icmp.unreachable), SkipTrue: 1},
+			is(uint32(icmp.expired), 1),
 			accept,
 			reject,
 		)

@@ -6,9 +6,9 @@ import (
 	"strings"
 
 	"golang.org/x/net/dns/dnsmessage"
-	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/rawip"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/resolver"
 	"github.com/overlayd/overlayd/dataplane/header"
 )
@@ -30,45 +30,26 @@ type packet struct {
 
 // parse reads an IP packet, which may be truncated. It reports false for a packet that says nothing about an attempt.
 func parse(b []byte) (p packet, ok bool) {
-	protocol, src, dst, body := splitIP(b)
-	if protocol != header.ProtoICMP && protocol != header.ProtoICMPv6 {
-		return parseTransport(protocol, src, dst, body)
+	ip := rawip.Parse(b)
+	if ip.Protocol != header.ProtoICMP && ip.Protocol != header.ProtoICMPv6 {
+		return parseTransport(ip)
 	}
-	if len(body) < header.ICMPLen {
+	if len(ip.Body) < header.ICMPLen {
 		return p, false
 	}
-	outcome := icmpOutcome(protocol, body[0], body[1])
-	p, ok = parseTransport(splitIP(body[header.ICMPLen:]))
-	p.icmp, p.reporter = outcome, src
-	return p, ok && outcome != ""
-}
-
-// splitIP returns no body for a fragment other than the first, and if b is no IP packet.
-func splitIP(b []byte) (protocol uint8, src, dst netip.Addr, body []byte) {
-	const fragmentLen = 8
-	switch {
-	case len(b) >= header.IPv4MinLen && b[0]>>4 == 4:
-		protocol, src, dst = b[9], netip.AddrFrom4([4]byte(b[12:])), netip.AddrFrom4([4]byte(b[16:]))
-		if be.Uint16(b[6:])&0x1fff == 0 {
-			body = b[min(4*int(b[0]&0xf), len(b)):]
-		}
-	case len(b) >= header.IPv6Len && b[0]>>4 == 6:
-		protocol, src, dst, body = b[6], netip.AddrFrom16([16]byte(b[8:])), netip.AddrFrom16([16]byte(b[24:])), b[header.IPv6Len:]
-		firstFragment := protocol == unix.IPPROTO_FRAGMENT && len(body) >= fragmentLen && be.Uint16(body[2:])&0xfff8 == 0
-		if firstFragment {
-			protocol, body = body[0], body[fragmentLen:]
-		}
-	}
-	return protocol, src, dst, body
+	p, ok = parseTransport(rawip.Parse(ip.Body[header.ICMPLen:]))
+	p.icmp, p.reporter = icmpOutcome(ip.Protocol, ip.Body[0], ip.Body[1]), ip.Src
+	return p, ok && p.icmp != ""
 }
 
 // parseTransport needs only the 8 bytes that every ICMP error quotes.
-func parseTransport(protocol uint8, src, dst netip.Addr, b []byte) (p packet, ok bool) {
+func parseTransport(ip rawip.Packet) (p packet, ok bool) {
+	b := ip.Body
 	if len(b) < header.UDPLen {
 		return p, false
 	}
-	p.src, p.dst = netip.AddrPortFrom(src, be.Uint16(b)), netip.AddrPortFrom(dst, be.Uint16(b[2:]))
-	switch protocol {
+	p.src, p.dst = netip.AddrPortFrom(ip.Src, be.Uint16(b)), netip.AddrPortFrom(ip.Dst, be.Uint16(b[2:]))
+	switch ip.Protocol {
 	case header.ProtoUDP:
 		p.protocol, p.payload = facts.UDP, b[header.UDPLen:]
 	case header.ProtoTCP:
@@ -82,31 +63,13 @@ func parseTransport(protocol uint8, src, dst netip.Addr, b []byte) (p packet, ok
 	return p, true
 }
 
-// Types of ICMP (RFC 792) and ICMPv6 (RFC 4443).
-const (
-	unreachable4, expired4 = 3, 11
-	unreachable6, expired6 = 1, 3
-)
-
-// icmpOutcome returns "" for a message that ends no attempt, such as "packet too big".
+// icmpOutcome returns "" for a message that ends no attempt, such as "packet too big". A reassembly timeout is one of those: the first
+// fragment has arrived, so there is a route.
 func icmpOutcome(protocol, kind, code uint8) facts.Outcome {
-	const tooBigCode4, reassemblyCode = 4, 1
-	four := protocol == header.ProtoICMP
-	switch {
-	case four && kind == expired4, !four && kind == expired6:
-		if code == reassemblyCode { // the first fragment has arrived, so there is a route
-			return ""
-		}
+	switch rawip.ComplaintOf(protocol, kind, code) {
+	case rawip.NoRoute, rawip.NoHost, rawip.Expired:
 		return facts.Unroutable
-	case four && kind == unreachable4 && code != tooBigCode4:
-		if code <= 1 { // network or host
-			return facts.Unroutable
-		}
-		return facts.Refused
-	case !four && kind == unreachable6:
-		if code == 0 || code == 3 { // no route, or address
-			return facts.Unroutable
-		}
+	case rawip.NoPort, rawip.Prohibited:
 		return facts.Refused
 	}
 	return ""

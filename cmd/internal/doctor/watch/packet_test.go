@@ -9,7 +9,7 @@ import (
 
 func TestTimeExceeded(t *testing.T) {
 	const inTransit, inReassembly = 0, 1
-	for protocol, kind := range map[uint8]uint8{header.ProtoICMP: expired4, header.ProtoICMPv6: expired6} {
+	for protocol, kind := range map[uint8]uint8{header.ProtoICMP: header.ICMPTimeExceeded, header.ProtoICMPv6: header.ICMPv6TimeExceeded} {
 		if got := icmpOutcome(protocol, kind, inTransit); got != facts.Unroutable {
 			t.Errorf("protocol %d: an expired hop limit counts as %q", protocol, got)
 		}

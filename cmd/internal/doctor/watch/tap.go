@@ -1,7 +1,6 @@
 package watch
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -11,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/rawip"
 )
 
 // The kernel copies each packet that the filter accepts, so a tap takes only a sample of a busy container. These limits apply to each
@@ -46,7 +46,7 @@ func (t *tap) open(devices []int) error {
 	if len(devices) > maxDevices {
 		devices = []int{0}
 	}
-	everything := assemble(filter(nil))
+	everything := filter(nil)
 	for _, index := range devices {
 		fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
 		if err != nil {
@@ -56,11 +56,10 @@ func (t *tap) open(devices []int) error {
 		if index == loopbackIndex { // each packet passes it twice
 			_ = unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1) // read skips them too
 		}
-		if err := attach(fd, everything); err != nil {
+		if err := rawip.Filter(fd, everything); err != nil {
 			return fmt.Errorf("filter a packet socket: %w", err)
 		}
-		all := binary.NativeEndian.Uint16(be.AppendUint16(nil, unix.ETH_P_ALL))
-		err = unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: all, Ifindex: index})
+		err = rawip.Listen(fd, index)
 		if err != nil && !errors.Is(err, unix.ENODEV) { // the device may have gone
 			return fmt.Errorf("bind a packet socket: %w", err)
 		}
@@ -70,19 +69,6 @@ func (t *tap) open(devices []int) error {
 
 // loopbackIndex is the index of lo in every namespace.
 const loopbackIndex = 1
-
-func assemble(program []bpf.Instruction) []unix.SockFilter {
-	raw, _ := bpf.Assemble(program) // fails only for an invalid instruction
-	code := make([]unix.SockFilter, len(raw))
-	for i, r := range raw {
-		code[i] = unix.SockFilter{Code: r.Op, Jt: r.Jt, Jf: r.Jf, K: r.K}
-	}
-	return code
-}
-
-func attach(fd int, code []unix.SockFilter) error {
-	return unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(code)), Filter: &code[0]})
-}
 
 // read passes the queued packets of a socket to the ledger.
 func (t *tap) read(fd int, buf []byte, now time.Time) {
@@ -168,8 +154,7 @@ func (t *tap) refilter() {
 	if !t.deaf {
 		program = filter(t.muted)
 	}
-	code := assemble(program)
 	for _, fd := range t.sockets {
-		_ = attach(fd, code) // the old filter then lets more through, and the socket reports what it drops
+		_ = rawip.Filter(fd, program) // the old filter then lets more through, and the socket reports what it drops
 	}
 }
