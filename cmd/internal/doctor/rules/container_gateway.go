@@ -39,7 +39,7 @@ func containerGateway(s *facts.Snapshot, r *report) {
 		}
 	}
 	for found, containers := range victims.all {
-		r.addFor(found, containers)
+		r.addFor(*found, containers)
 	}
 }
 

@@ -20,7 +20,7 @@ func containerLink(s *facts.Snapshot, r *report) {
 		victims.add(linkFault(a, routed[a.outer.Index]), a)
 	}
 	for found, containers := range victims.all {
-		r.addFor(found, containers)
+		r.addFor(*found, containers)
 	}
 }
 

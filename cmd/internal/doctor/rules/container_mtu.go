@@ -11,8 +11,8 @@ var _ = register(containers, containerMTU)
 // containerMTU reports a container whose MTU exceeds that of its veth's other end, or of the tunnel on its bridge. Neither sends an
 // ICMP error.
 func containerMTU(s *facts.Snapshot, r *report) {
-	var order []*facts.Link
-	victims, tunnelOf := map[*facts.Link][]attachment{}, map[*facts.Link]*facts.Link{}
+	var victims ordered[*facts.Link, attachment]
+	tunnelOf := map[*facts.Link]*facts.Link{}
 	for _, t := range allTunnels(s) {
 		if bridge := t.in.Link(t.Master); bridge != nil {
 			tunnelOf[bridge] = t.Link
@@ -22,18 +22,15 @@ func containerMTU(s *facts.Snapshot, r *report) {
 		for _, narrow := range []*facts.Link{a.outer, tunnelOf[a.bridge]} {
 			tooWide := narrow != nil && a.inner.MTU > narrow.MTU+header.VLANLen
 			if tooWide && (a.bridge == nil || !clamped(a.outside, bridged(a.bridge), narrow.MTU, a.bridge.MTU)) {
-				if victims[narrow] == nil {
-					order = append(order, narrow)
-				}
-				victims[narrow] = append(victims[narrow], a)
+				victims.add(narrow, a)
 				break
 			}
 		}
 	}
-	for _, narrow := range order {
-		a := victims[narrow][0]
+	for narrow, containers := range victims.all {
+		a := containers[0]
 		r.addFor(cause.ContainerMTU.With(args{
 			"mtu": a.inner.MTU, "narrow": a.where(narrow), "size": narrow.MTU, "enter": inside(a.container), "device": a.inner.Name,
-		}), victims[narrow])
+		}), containers)
 	}
 }

@@ -29,7 +29,7 @@ func containerRoute(s *facts.Snapshot, r *report) {
 			sameDevices := slices.Contains(pair, found.Bridge()) && slices.Contains(pair, found.Device())
 			return cause.Of(f).ID == cause.SubnetOverlap && sameDevices
 		})
-		f := r.addFor(found, containers)
+		f := r.addFor(*found, containers)
 		if overlap >= 0 {
 			f.Check = r.Findings[overlap].Check // its released name
 			r.Findings = slices.Delete(r.Findings, overlap, overlap+1)

@@ -23,8 +23,8 @@ func forwardChain(s *facts.Snapshot, r *report) {
 	if s.Host.Firewall == nil {
 		return
 	}
-	var blockers []firewall.Rule
-	blocked, accept := map[firewall.Rule][]string{}, map[firewall.Rule][]fix.Rule{}
+	var blocked ordered[firewall.Rule, string]
+	accept := map[firewall.Rule][]fix.Rule{}
 	for _, c := range crossings(s) {
 		for _, p := range c.packets() {
 			result := s.Host.Firewall.Through(p, firewall.Prerouting, firewall.Forward)
@@ -34,16 +34,13 @@ func forwardChain(s *facts.Snapshot, r *report) {
 			if !result.Dropped || mayBeIntended {
 				continue
 			}
-			if blocked[at] == nil {
-				blockers = append(blockers, at)
-			}
-			blocked[at] = append(blocked[at], "from "+p.In+" to "+p.Out)
+			blocked.add(at, "from "+p.In+" to "+p.Out)
 			accept[at] = append(accept[at], c.acceptRules(s.Host.Firewall)...)
 		}
 	}
-	for _, at := range blockers {
+	for at, directions := range blocked.all {
 		commands := fix.At(at).Allow(s.Files, accept[at]...)
-		r.add(cause.FirewallForward.With(args{"directions": printable.List(blocked[at]), "rule": at, "commands": commands}))
+		r.add(cause.FirewallForward.With(args{"directions": printable.List(directions), "rule": at, "commands": commands}))
 	}
 }
 

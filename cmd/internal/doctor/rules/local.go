@@ -95,19 +95,25 @@ func (l *local) open(kind string, blocked func(firewall.Result) bool, ports ...s
 	if f, known := l.fixes[key]; known {
 		return f
 	}
-	var all blockers
+	var blockers ordered[firewall.Rule, need] // only the position of a rule is set
 	for _, port := range ports {
 		for _, p := range l.peers {
-			if p.Node || port.Untracked { // a VTEP that is no node needs only the VXLAN port
-				all.collect(p.ends, port, l.filter(p.ends, port), blocked)
+			if !p.Node && !port.Untracked { // a VTEP that is no node needs only the VXLAN port
+				continue
+			}
+			for direction, r := range l.filter(p.ends, port) {
+				if blocked(r) {
+					position := firewall.Rule{Base: r.Rule.Base, Chain: r.Rule.Chain, Number: r.Rule.Number}
+					blockers.add(position, need{opening{port: port, outgoing: direction == 1, device: p.Device}, p.Remote})
+				}
 			}
 		}
 	}
 	// An insertion renumbers the rules behind it, so the fix begins with the last rule.
-	slices.SortStableFunc(all, func(a, b *blocker) int { return b.rule.Number - a.rule.Number })
+	slices.SortStableFunc(blockers.keys, func(a, b firewall.Rule) int { return b.Number - a.Number })
 	var f fix.Fix
-	for _, b := range all {
-		f = f.And(fix.At(b.rule).Allow(l.Files, b.acceptRules()...))
+	for rule, needs := range blockers.all {
+		f = f.And(fix.At(rule).Allow(l.Files, acceptRules(needs)...))
 	}
 	l.fixes[key] = f
 	return f
@@ -120,52 +126,24 @@ type opening struct {
 	device   string
 }
 
-// blocker is a firewall rule with the traffic that it blocks.
-type blocker struct {
-	rule     firewall.Rule // only its position is set
-	openings []opening     // the keys of peers, in the order of their first appearance
-	peers    map[opening][]netip.Addr
-}
-
-// blockers has one entry for each rule.
-type blockers []*blocker
-
-// collect records each direction in which a port is blocked on a path. results is from local.filter.
-func (all *blockers) collect(e ends, port service, results [2]firewall.Result, blocked func(firewall.Result) bool) {
-	for direction, r := range results {
-		if !blocked(r) {
-			continue
-		}
-		b := all.entryFor(r.Rule)
-		o := opening{port: port, outgoing: direction == 1, device: e.Device}
-		if b.peers[o] == nil {
-			b.openings = append(b.openings, o)
-		}
-		b.peers[o] = append(b.peers[o], e.Remote)
-	}
-}
-
-// entryFor returns the entry of a rule, and adds it if there is none.
-func (all *blockers) entryFor(r firewall.Rule) *blocker {
-	position := firewall.Rule{Base: r.Base, Chain: r.Chain, Number: r.Number}
-	for _, b := range *all {
-		if b.rule == position {
-			return b
-		}
-	}
-	b := &blocker{rule: position, peers: map[opening][]netip.Addr{}}
-	*all = append(*all, b)
-	return b
+// need is an opening for one peer.
+type need struct {
+	opening
+	peer netip.Addr
 }
 
 // acceptRules returns one rule for each opening, limited to the addresses of its peers.
-func (b *blocker) acceptRules() (rules []fix.Rule) {
-	for _, o := range b.openings {
+func acceptRules(needs []need) (rules []fix.Rule) {
+	var peers ordered[opening, netip.Addr]
+	for _, n := range needs {
+		peers.add(n.opening, n.peer)
+	}
+	for o, addresses := range peers.all {
 		r := fix.Rule{Protocol: o.port.Protocol, Port: o.port.Number, Via: o.device}
 		if o.outgoing {
-			r.Dst = fix.Hosts(b.peers[o])
+			r.Dst = fix.Hosts(addresses)
 		} else {
-			r.Src = fix.Hosts(b.peers[o])
+			r.Src = fix.Hosts(addresses)
 		}
 		rules = append(rules, r)
 	}

@@ -3,6 +3,7 @@ package rules
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
@@ -123,10 +124,33 @@ func (r *report) has(id cause.ID) bool {
 	return slices.ContainsFunc(r.Findings, func(f *overlaydv1.Finding) bool { return cause.Of(f).ID.Is(id) })
 }
 
+// ordered collects values by a key, in the order in which the keys first appear.
+type ordered[K comparable, T any] struct {
+	keys   []K
+	values map[K][]T
+}
+
+func (o *ordered[K, T]) add(key K, value T) {
+	if o.values == nil {
+		o.values = map[K][]T{}
+	}
+	if o.values[key] == nil {
+		o.keys = append(o.keys, key)
+	}
+	o.values[key] = append(o.values[key], value)
+}
+
+func (o *ordered[K, T]) all(yield func(K, []T) bool) {
+	for _, key := range o.keys {
+		if !yield(key, o.values[key]) {
+			return
+		}
+	}
+}
+
 // groups collects what suffers from each cause, in the order of first appearance.
 type groups[T any] struct {
-	causes  []cause.Cause
-	members map[string][]T
+	ordered[*cause.Cause, T]
 }
 
 // add ignores the zero cause.
@@ -134,22 +158,11 @@ func (g *groups[T]) add(c cause.Cause, member T) {
 	if !c.Found() {
 		return
 	}
-	if g.members == nil {
-		g.members = map[string][]T{}
+	same := &c
+	if i := slices.IndexFunc(g.keys, func(other *cause.Cause) bool { return other.ID == c.ID && maps.Equal(other.Args, c.Args) }); i >= 0 {
+		same = g.keys[i]
 	}
-	key := c.Key()
-	if g.members[key] == nil {
-		g.causes = append(g.causes, c)
-	}
-	g.members[key] = append(g.members[key], member)
-}
-
-func (g *groups[T]) all(yield func(cause.Cause, []T) bool) {
-	for _, c := range g.causes {
-		if !yield(c, g.members[c.Key()]) {
-			return
-		}
-	}
+	g.ordered.add(same, member)
 }
 
 // note adds a sentence that is no finding.

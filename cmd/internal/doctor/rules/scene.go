@@ -118,22 +118,16 @@ type batch []*facts.KernelDrop
 // batches groups the claimed drops by a key, in the order of their first flows. It leaves out those with the zero key, and groups
 // of less than least packets, unless they have stalled a connection.
 func batches[K comparable](c *scene, least uint64, key func(*facts.KernelDrop) K) iter.Seq2[K, batch] {
-	var (
-		order []K
-		zero  K
-	)
-	groups := map[K]batch{}
+	var groups ordered[K, *facts.KernelDrop]
+	var zero K
 	for _, d := range c.drops {
 		if k := key(d); k != zero {
-			if groups[k] == nil {
-				order = append(order, k)
-			}
-			groups[k] = append(groups[k], d)
+			groups.add(k, d)
 		}
 	}
 	return func(yield func(K, batch) bool) {
-		for _, k := range order {
-			if (groups[k].count() >= least || c.stalls(groups[k])) && !yield(k, groups[k]) {
+		for k, b := range groups.all {
+			if (batch(b).count() >= least || c.stalls(b)) && !yield(k, b) {
 				return
 			}
 		}

@@ -74,16 +74,15 @@ func hasOwnVolume(c, other facts.DataContainer) bool {
 	})
 }
 
-// stopCommands takes containers that are sorted by node, and words for each node how to take them out of the name.
+// stopCommands words for each node how to take its containers out of the name.
 func stopCommands(copies []facts.DataContainer) string {
-	var nodes []string
-	commands := map[string][]string{}
+	var byNode ordered[string, string]
 	for _, c := range copies {
-		nodes, commands[c.Node] = append(nodes, c.Node), append(commands[c.Node], stopCommand(c))
+		byNode.add(c.Node, stopCommand(c))
 	}
 	var steps []string
-	for _, node := range slices.Compact(nodes) {
-		steps = append(steps, fmt.Sprintf("on %s run `%s`", printable.Line(node), strings.Join(commands[node], "; ")))
+	for node, commands := range byNode.all {
+		steps = append(steps, fmt.Sprintf("on %s run `%s`", printable.Line(node), strings.Join(commands, "; ")))
 	}
 	return strings.Join(steps, ", ")
 }

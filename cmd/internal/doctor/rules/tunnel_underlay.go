@@ -33,7 +33,7 @@ func tunnelUnderlay(s *facts.Snapshot, r *report) {
 		broken.add(found, p)
 	}
 	for found, paths := range broken.all {
-		reportPaths(s, r, found, paths)
+		reportPaths(s, r, *found, paths)
 	}
 }
 
