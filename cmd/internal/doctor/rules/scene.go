@@ -77,11 +77,9 @@ func containersByAddress(s *facts.Snapshot) map[netip.Addr]*facts.Namespace {
 		if n.Role != facts.Container {
 			continue
 		}
-		for _, l := range n.Links {
-			for _, p := range l.Addresses {
-				if p.Addr().IsGlobalUnicast() && s.Host.Owner(p.Addr()) == nil {
-					containers[p.Addr()] = n
-				}
+		for _, a := range n.Addresses() {
+			if s.Host.Owner(a) == nil {
+				containers[a] = n
 			}
 		}
 	}

@@ -104,10 +104,7 @@ func (l leg) entry(p *Place) *device {
 // way returns the route by which a packet leaves its last place, or nil.
 func (l leg) way() (w *RouteChoice) {
 	d := l.last().device
-	_ = d.place.ns.Do(func() error { // the namespace may be gone
-		w = routeBy(l.last().handled(), l.entry(d.place), d)
-		return nil
-	})
+	d.place.in(func() { w = routeBy(l.last().handled(), l.entry(d.place), d) })
 	return w
 }
 

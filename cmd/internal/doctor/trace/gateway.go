@@ -27,12 +27,9 @@ func (t *Track) checkGateways(f *Fate) {
 			continue
 		}
 		d := owners[0]
-		var r route
-		err := d.place.ns.Do(func() (err error) {
-			r, err = lookUp(Flow{Dst: netip.AddrPortFrom(ends[1], 0)}, nil, 0)
-			return err
-		})
-		if err != nil || r.index != d.Index || !t.observer.lacksGateway(d, r.gateway) {
+		var r route // without one, it has no device
+		d.place.in(func() { r, _ = lookUp(Flow{Dst: netip.AddrPortFrom(ends[1], 0)}, nil, 0) })
+		if r.Index != d.Index || !t.observer.lacksGateway(d, r.gateway) {
 			continue
 		}
 		what := "it"

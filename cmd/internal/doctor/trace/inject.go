@@ -37,7 +37,7 @@ func (o *Observer) entry(f Flow, d *Datagram) (outer Flow, uplink *device, err e
 		outer.Dst = netip.AddrPortFrom(back.source, outer.Dst.Port())
 	}
 	if d == nil || uplink == nil || uplink.Kind == "loopback" || uplink.Kind == "dummy" {
-		uplink = host.devices[back.index]
+		uplink = host.devices[back.Index]
 	}
 	if uplink == nil || !outer.valid() {
 		return outer, nil, fmt.Errorf("this host has no route to %v: %w", outer.Src.Addr(), err)

@@ -7,6 +7,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/scan"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
@@ -24,11 +25,10 @@ func (t *Track) checkNeighbors(f *Fate, seen leg) {
 		return
 	}
 	var entry *netlink.Neigh
-	_ = sent.device.place.ns.Do(func() error { // the namespace may be gone
+	sent.device.place.in(func() {
 		if way := routeBy(sent.handled(), nil, sent.device); way != nil {
 			entry = neighbor(sent.device, cmp.Or(way.Gateway, way.To))
 		}
-		return nil
 	})
 	if s := t.observer.staleNeighbor(sent, entry); s != nil {
 		s.KernelReason = f.End.KernelReason
@@ -42,7 +42,7 @@ func (o *Observer) staleNeighbor(sent *sighting, entry *netlink.Neigh) *overlayd
 	if bridge == nil || entry == nil || !slices.Equal([]byte(entry.HardwareAddr), sent.dstMAC[:]) {
 		return nil
 	}
-	hop := address(entry.IP)
+	hop := scan.Address(entry.IP)
 	owners := slices.DeleteFunc(o.owners(hop), func(d *device) bool { return d.segment() != bridge })
 	if len(owners) != 1 || owners[0].mac == sent.dstMAC {
 		return nil

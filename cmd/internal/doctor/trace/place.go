@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -72,6 +71,11 @@ func (p *Place) command(line string) string {
 	return "nsenter --net=" + printable.Shell(p.file()) + " " + line
 }
 
+// in reads the kernel in the namespace. It does nothing if that is gone.
+func (p *Place) in(read func()) {
+	_ = p.ns.Do(func() error { read(); return nil })
+}
+
 // open enters the namespace and lists its devices.
 func (p *Place) open() (err error) {
 	p.ns, err = link.OpenNamespace(cmp.Or(p.Path, p.file()))
@@ -112,11 +116,6 @@ func (p *Place) list() error {
 		}
 	}
 	return nil
-}
-
-func address(ip net.IP) netip.Addr {
-	a, _ := netip.AddrFromSlice(ip)
-	return a.Unmap()
 }
 
 // sorted returns the devices by index.

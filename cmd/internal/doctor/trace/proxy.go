@@ -11,6 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/scan"
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
@@ -55,8 +56,8 @@ func (t *Track) Upstreams(ctx context.Context) (server *Place, failing []Flow) {
 	}
 	server = last.device.place
 	o.linger(ctx, proxyTime)
-	_ = server.ns.Do(func() error { failing = connecting(); return nil }) // the namespace may be gone
-	works := map[uint16]bool{}                                            // by port: a proxy may fall back to another address
+	server.in(func() { failing = connecting() })
+	works := map[uint16]bool{} // by port: a proxy may fall back to another address
 	for f, c := range o.openings {
 		switch {
 		case c.place != server, slices.Contains(t.forms, f):
@@ -78,8 +79,8 @@ func connecting() (all []Flow) {
 		sockets, _ := netlink.SocketDiagTCP(family) // the kernel may lack sock_diag
 		for _, s := range sockets {
 			if s.State == netlink.TCP_SYN_SENT && s.Retrans == 0 {
-				src := netip.AddrPortFrom(address(s.ID.Source), s.ID.SourcePort)
-				all = append(all, Flow{header.ProtoTCP, src, netip.AddrPortFrom(address(s.ID.Destination), s.ID.DestinationPort)})
+				src := netip.AddrPortFrom(scan.Address(s.ID.Source), s.ID.SourcePort)
+				all = append(all, Flow{header.ProtoTCP, src, netip.AddrPortFrom(scan.Address(s.ID.Destination), s.ID.DestinationPort)})
 			}
 		}
 	}

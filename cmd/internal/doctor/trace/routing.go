@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/scan"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/kernel/netdev"
@@ -59,14 +60,14 @@ func routeOfFlow(f Flow, in string) (*RouteChoice, error) {
 	if err != nil {
 		return nil, err
 	}
-	out, err := netlink.LinkByIndex(r.index)
+	out, err := netlink.LinkByIndex(r.Index)
 	if err != nil {
 		return nil, err
 	}
-	w, family := &RouteChoice{To: dst, Device: out.Attrs().Name, Gateway: r.gateway, Table: r.table}, nl.GetIPFamily(dst.AsSlice())
+	w, family := &RouteChoice{To: dst, Device: out.Attrs().Name, Gateway: r.gateway, Table: r.Table}, nl.GetIPFamily(dst.AsSlice())
 	if entry, err := askRoute(f, from, 0, unix.RTM_F_FIB_MATCH); err == nil {
-		w.Route = netip.PrefixFrom(dst, entry.bits).Masked()
-		w.Metric, w.Protocol = entry.metric, entry.protocol
+		w.Route = netip.PrefixFrom(dst, entry.Bits).Masked()
+		w.Metric, w.Protocol = int(entry.Metric), netlink.RouteProtocol(entry.Protocol)
 	}
 	// The lists below only add details, so their errors do not count.
 	own, _ := nldump.Addresses(out, family)
@@ -75,11 +76,11 @@ func routeOfFlow(f Flow, in string) (*RouteChoice, error) {
 			w.Address = cmp.Or(w.Address, p)
 		}
 	}
-	n := neighbor(&device{Device: netdev.Device{Index: r.index}}, cmp.Or(r.gateway, dst))
+	n := neighbor(&device{Device: netdev.Device{Index: r.Index}}, cmp.Or(r.gateway, dst))
 	w.Unresolved = n != nil && n.State&(netlink.NUD_INCOMPLETE|netlink.NUD_FAILED) != 0
 	main, _ := routes.Main()
 	if !w.ByRule() {
-		w.Next = nextBest(main, dst, r.index)
+		w.Next = nextBest(main, dst, r.Index)
 		return w, nil
 	}
 	rules, _ := nldump.Rules(family)
@@ -161,7 +162,7 @@ func RouteType(err error) string {
 
 func prefixOf(n *net.IPNet) netip.Prefix {
 	bits, _ := n.Mask.Size()
-	return netip.PrefixFrom(address(n.IP), bits)
+	return netip.PrefixFrom(scan.Address(n.IP), bits)
 }
 
 // selecting returns the first rule that sends a packet without a mark to a table, or nil.

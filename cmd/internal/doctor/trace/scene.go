@@ -11,6 +11,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/kerneldrops"
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/scan"
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/kernel/holders"
@@ -87,12 +88,10 @@ type tunnelScene struct {
 
 // route is the kernel's answer to a route lookup.
 type route struct {
-	local              bool
-	index, table, bits int
-	metric             int
-	protocol           netlink.RouteProtocol
-	out                *device
-	source, gateway    netip.Addr
+	routes.Reply
+	local           bool
+	out             *device
+	source, gateway netip.Addr
 }
 
 // lookUp asks for the route of a flow that comes in by a device, or that starts here.
@@ -127,16 +126,7 @@ func askRoute(f Flow, in *device, mark, flags uint32) (route, error) {
 	case unix.RTN_BLACKHOLE:
 		return route{}, unix.EINVAL
 	}
-	return route{
-		local:    r.Type == unix.RTN_LOCAL,
-		index:    r.Index,
-		table:    r.Table,
-		bits:     r.Bits,
-		metric:   int(r.Metric),
-		protocol: netlink.RouteProtocol(r.Protocol),
-		source:   r.Src.Unmap(),
-		gateway:  r.Router().Unmap(),
-	}, nil
+	return route{Reply: r, local: r.Type == unix.RTN_LOCAL, source: r.Src.Unmap(), gateway: r.Router().Unmap()}, nil
 }
 
 func nameOf(d *device) string {
@@ -163,7 +153,7 @@ func (s *scene) filtered() firewall.Packet {
 // neighbor returns the entry for an address, or nil.
 func neighbor(d *device, a netip.Addr) *netlink.Neigh {
 	all, _ := nldump.Neighbors(d.Index, nl.GetIPFamily(a.AsSlice())) // the device may be gone
-	if i := slices.IndexFunc(all, func(n netlink.Neigh) bool { return address(n.IP) == a }); i >= 0 {
+	if i := slices.IndexFunc(all, func(n netlink.Neigh) bool { return scan.Address(n.IP) == a }); i >= 0 {
 		return &all[i]
 	}
 	return nil
@@ -207,7 +197,7 @@ func (s *scene) readTunnel(d *device) {
 	for _, mac := range []addr.MAC{s.packet.dstMAC, {}} { // the zero address is the default entry
 		for _, n := range fdb(mac) {
 			if n.LinkIndex == d.Index && n.IP != nil {
-				t.remotes = append(t.remotes, address(n.IP))
+				t.remotes = append(t.remotes, scan.Address(n.IP))
 			}
 		}
 		if len(t.remotes) > 0 {

@@ -59,7 +59,7 @@ func (s *scene) readReversePath() {
 	k := s.stack
 	back, err := lookUp(Flow{Dst: s.flow.Src}, nil, 0)
 	mode := max(sysctl.Int("net/ipv4/conf/all/rp_filter"), sysctl.Int("net/ipv4/conf/"+k.in.Name+"/rp_filter"))
-	k.back = s.place.devices[back.index]
+	k.back = s.place.devices[back.Index]
 	noRouteBack := err != nil
 	asymmetric := k.back != k.in && k.in.Kind != "loopback"
 	k.rpFilter = mode > off && noRouteBack || mode == strict && asymmetric
@@ -79,7 +79,7 @@ func (s *scene) readRoute(f Flow) {
 	if k.noRoute != nil && (refusedOnInput || s.role == reply) {
 		k.route, k.noRoute = lookUp(Flow{Protocol: f.Protocol, Dst: f.Dst}, nil, mark)
 	}
-	k.route.out = s.place.devices[k.route.index]
+	k.route.out = s.place.devices[k.route.Index]
 }
 
 // readFirewall finds the destination after DNAT, routes the packet again if that differs, and records the firewall's verdict.

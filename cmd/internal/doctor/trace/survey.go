@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/kerneldrops"
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/scan"
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/header"
 )
@@ -37,7 +38,7 @@ func (t *Track) newScene(p *Place, r role, of packet) *scene {
 
 // in reads the kernel in the scene's place. A namespace that has gone leaves the scene empty.
 func (s *scene) in(read func()) *scene {
-	_ = s.place.ns.Do(func() error { read(); return nil })
+	s.place.in(read)
 	return s
 }
 
@@ -170,7 +171,7 @@ func (t *Track) surveyTunnel(inner *scene) *scene {
 	p.vni = uint32(d.VXLAN.VxlanId)
 	p.outer = Flow{
 		Protocol: header.ProtoUDP,
-		Src:      netip.AddrPortFrom(address(d.VXLAN.SrcAddr), 0),
+		Src:      netip.AddrPortFrom(scan.Address(d.VXLAN.SrcAddr), 0),
 		Dst:      netip.AddrPortFrom(inner.tunnel.remotes[0], uint16(d.VXLAN.Port)),
 	}
 	s := t.newScene(underlay, inner.role, p)
