@@ -3,6 +3,7 @@ package kerneldrops
 import (
 	"net"
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
@@ -32,6 +33,11 @@ func trace(t testing.TB, f Filter) func() []Drop {
 		}
 		return drops
 	}
+}
+
+// fromPort leaves out the drops of other traffic, such as the neighbour discovery of a new device.
+func fromPort(port uint16, read func() []Drop) func() []Drop {
+	return func() []Drop { return slices.DeleteFunc(read(), func(d Drop) bool { return d.SourcePort != port }) }
 }
 
 // send sends a datagram over loopback, which delivers or drops it before the call returns.
@@ -91,7 +97,7 @@ func TestTracerFilter(t *testing.T) {
 
 //test:stock
 func TestTracerTooManyFlows(t *testing.T) {
-	read := trace(t, Filter{})
+	read := fromPort(4000, trace(t, Filter{}))
 	from := linktest.UDP(t, netip.MustParseAddrPort("127.0.0.1:4000"))
 	const flows = maxFlows + 500
 	for i := range uint16(flows) {
@@ -113,7 +119,7 @@ func TestTracerTooManyFlows(t *testing.T) {
 //
 //test:stock
 func TestTracerKeepsNamespacesApart(t *testing.T) {
-	read := trace(t, Filter{})
+	read := fromPort(4001, trace(t, Filter{}))
 	from := netip.MustParseAddrPort("127.0.0.1:4001")
 	scan := func(t *testing.T, socket *net.UDPConn) {
 		for i := range uint16(maxFlows + 1) {
@@ -160,7 +166,7 @@ func TestTracerLeavesOutProbes(t *testing.T) {
 		{"closed port of IPv6", "[::1]:4000", "[::1]:8472"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			read := trace(t, Filter{SkipHarmless: true})
+			read := fromPort(4000, trace(t, Filter{SkipHarmless: true}))
 			device := &netlink.Vxlan{LinkAttrs: netlink.LinkAttrs{Name: "vx0"}, VxlanId: 42, Port: 4789}
 			linktest.Must(t, netlink.LinkAdd(device), netlink.LinkSetUp(device))
 			from := linktest.UDP(t, netip.MustParseAddrPort(c.from))
