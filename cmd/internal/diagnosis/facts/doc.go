@@ -2,6 +2,7 @@
 //
 //   - snapshot.go: the whole, and the results of probes
 //   - namespace.go: devices, routes and neighbours
+//   - containers.go: what Docker and Podman know of their containers
 //   - sites.go: the devices behind which a host has containers
 //   - evidence.go: what the kernel has dropped
 //   - attempts.go: the connections and lookups of containers, and which of them count as failed

@@ -19,8 +19,11 @@ type Snapshot struct {
 	Tested  time.Time `json:",omitzero"`
 	Skipped []string  `json:",omitempty"` // sentences about what could not be collected
 
-	Host   Namespace
-	Inner  []*Namespace `json:",omitempty"` // those of containers, and those that bridge them
+	Host  Namespace
+	Inner []*Namespace `json:",omitempty"` // those of containers, and those that bridge them
+	// Containers is what Docker and Podman say. It is empty before 0.7.0.
+	Containers Containers `json:",omitempty"`
+
 	Tables hostfacts.State
 	Flows  *Flows            `json:",omitempty"` // nil unless the conntrack table is nearly full
 	SNAT   map[string]string `json:",omitempty"` // the output of iptables -S for the rules of PredictableSNAT, by Rule.String
