@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/engines"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/pathprobe"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/collect"
@@ -80,7 +81,8 @@ It watches the connections and name lookups of all containers, and traces those
 that fail to the place where they end. Run it while the client tries. For a
 client that retries slowly, give --watch a longer time. --container asks about
 one container. If that is quiet, doctor tests its name servers, its gateway and
-its published ports.
+its published ports. It reads from Docker and Podman which containers restart,
+have stopped or are unhealthy, and which ports they have asked for.
 
 It also checks the host and its containers, under Docker, Swarm, Flannel or
 Calico: MTUs, tunnels, routes, the firewall, conntrack, and the packets that the
@@ -269,7 +271,8 @@ func (a *app) snapshot(ctx context.Context, o doctorFlags) (s *facts.Snapshot, e
 			return s, nil
 		}
 	}
-	s, err = collect.Full(ctx, collect.Options{Docker: a.dockerSocket(), Watch: o.watch, Container: o.container})
+	asked := engines.Host{Docker: a.dockerSocket(), Podman: true}
+	s, err = collect.Full(ctx, collect.Options{Engines: asked, Watch: o.watch, Container: o.container})
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/engines"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/kerneldrops"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/collect"
@@ -65,14 +66,14 @@ func (j *dropJudge) judge(namespace uint64, drops []kerneldrops.Drop) []cause.ID
 // firewallSnapshot returns what rules.FirewallEvents needs.
 func (n *node) firewallSnapshot() *facts.Snapshot {
 	o := n.collectOptions()
-	o.Docker = "" // the names of containers do not matter, and the engine may hang
-	host, inner, err := collect.Namespaces(context.Background(), o)
+	o.Engines = engines.Host{} // the names of containers do not matter, and the engine may hang
+	s, err := collect.Namespaces(context.Background(), o)
 	if err != nil { // doctor reports it
 		return new(facts.Snapshot)
 	}
-	d := &facts.Daemon{Port: n.tun.Status().Port}
+	s.Daemon = &facts.Daemon{Port: n.tun.Status().Port}
 	if n.member != nil {
-		d.Nodes = newContacts(n.member.cp, nil).nodes()
+		s.Daemon.Nodes = newContacts(n.member.cp, nil).nodes()
 	}
-	return &facts.Snapshot{Host: *host, Inner: inner, Daemon: d}
+	return s
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/engines"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/pathprobe"
 	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
@@ -84,7 +85,8 @@ func (n *node) addHostStatus(s *facts.Snapshot) {
 
 // collectOptions tells the collectors of overlayd's own namespaces.
 func (n *node) collectOptions() collect.Options {
-	o := collect.Options{Docker: n.engine, Monitor: n.losses, Networks: map[string]string{}, Endpoints: map[string]string{}}
+	o := collect.Options{Monitor: n.losses, Networks: map[string]string{}, Endpoints: map[string]string{}}
+	o.Engines = engines.Host{Docker: n.engine, Podman: true}
 	for _, s := range n.tun.Networks() {
 		if s.Sandbox != "" {
 			o.Networks[s.Sandbox] = s.Name

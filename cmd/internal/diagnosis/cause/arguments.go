@@ -46,8 +46,11 @@ func (c Cause) OnlyPeer() netip.Addr {
 // Peer returns the name of the other node.
 func (c Cause) Peer() string { return c.Args["peer"] }
 
-// Attempts returns the sentence about the attempts with which the problem begins.
+// Attempts returns the sentence about the attempts that the problem includes.
 func (c Cause) Attempts() string { return c.Args["attempts"] }
+
+// Evidence returns what the kernel has reported. It is the end of a problem, or of the reason of a step.
+func (c Cause) Evidence() string { return c.Args["evidence"] }
 
 // Name returns the DNS name that a finding is about.
 func (c Cause) Name() string { return c.Args["name"] }

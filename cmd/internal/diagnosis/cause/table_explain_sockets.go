@@ -8,6 +8,8 @@ const (
 	StepUDPMemory       ID = "udp_memory.traced"
 	StepAcceptQueue     ID = "accept_queue.traced"
 	StepPortClosed      ID = "not_listening"
+	StepPortConnected   ID = "not_listening.connected"
+	StepOtherProtocol   ID = "not_listening.protocol"
 	StepRedirected      ID = "not_listening.redirected"
 	StepNotPublished    ID = "not_listening.host"
 	StepIgnoresPings    ID = "not_listening.ping"
@@ -73,6 +75,16 @@ var _ = register([]Entry{
 			"[listener:; the server listens only on {listener}][ports:; its open ports are {ports}]",
 		Fix: "[listener:let it listen on all addresses: 0.0.0.0 for IPv4, and :: for IPv6][!listener:start the server, " +
 			"or use the port that it has][localhost:; in a container, localhost is that container itself, and another one needs its name]",
+	},
+	{
+		ID:     StepPortConnected,
+		Reason: "the UDP socket on port {port} of {destination} is connected, so it takes only the datagrams of its peer",
+		Fix:    "wait until the server takes another client, or start a second one",
+	},
+	{
+		ID:     StepOtherProtocol,
+		Reason: "the server listens on port {port} of {destination} only for [udp:TCP][!udp:UDP]",
+		Fix:    "use that protocol; a port that is published without /udp is for TCP",
 	},
 	{
 		ID: StepRedirected,

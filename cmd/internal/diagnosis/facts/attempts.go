@@ -29,7 +29,7 @@ func (w *Watch) Failures() []*Attempts {
 // Focus is the container that the user asks about.
 type Focus struct {
 	Name      string
-	Namespace uint64 // inode
+	Namespace uint64 // inode; 0 = it was between two starts
 	Addresses []netip.Addr
 	Published []Published `json:",omitempty"`
 }
@@ -96,6 +96,7 @@ type Attempts struct {
 	Namespace uint64 // where they were seen
 	Container string `json:",omitempty"` // "" = the host
 	Detached  bool   `json:",omitempty"` // the container has no interface but lo
+	Changing  bool   `json:",omitempty"` // the container has started during the watch
 	Inbound   bool   `json:",omitempty"` // the namespace is the server's
 	Protocol  Protocol
 	Client    netip.Addr `json:",omitzero"` // invalid if the kernel has chosen none
@@ -107,7 +108,14 @@ type Attempts struct {
 	Test     bool   `json:",omitempty"` // doctor has made them itself
 	Replaced bool   `json:",omitempty"` // the client has got through by another address or name server
 	Lost     bool   `json:",omitempty"` // a request was seen to be dropped, or a reply to be sent and not to arrive
+	Meant    *Meant `json:",omitempty"` // nil unless they go to a port of the host that was meant to lead to a container
 	Trace    *Trace `json:",omitempty"` // nil = it was not traced
+}
+
+// Meant is a port that a container has asked for, and that does not lead to it as a client needs.
+type Meant struct {
+	Container string
+	Port      Published
 }
 
 // Trace is the fate of a test packet between the ends of failing attempts.
@@ -117,6 +125,8 @@ type Trace struct {
 	Arrived  bool             `json:",omitempty"`
 	Located  bool             `json:",omitempty"` // End is where the packet was seen to be lost or refused
 	Tunneled bool             `json:",omitempty"` // it has left for another host in a tunnel
+	// LeftFor is its destination where it has left the host. NAT or a forwarder in the container may have chosen that.
+	LeftFor netip.Addr `json:",omitzero"`
 }
 
 // Total returns the number of attempts.

@@ -4,8 +4,12 @@ import (
 	"fmt"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
+	"github.com/overlayd/overlayd/internal/kernel/nsfile"
 	"github.com/overlayd/overlayd/vtep/link"
 )
+
+// Exists reports whether a namespace can still be entered.
+func Exists(n *facts.Namespace) bool { return n.Role == facts.Host || nsfile.Inode(n.Path) == n.Inode }
 
 // Enter calls f on a thread in a namespace.
 func Enter(n *facts.Namespace, f func() error) error {

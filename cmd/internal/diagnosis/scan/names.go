@@ -2,15 +2,12 @@ package scan
 
 import (
 	"cmp"
-	"context"
 	"fmt"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -19,40 +16,40 @@ import (
 	"github.com/overlayd/overlayd/internal/kernel/osthread"
 )
 
-// DockerTime is how long a diagnosis waits for Docker.
-const DockerTime = 3 * time.Second
-
-// Docker decodes the engine's answer to a GET request.
-type Docker interface {
-	Get(ctx context.Context, path string, out any) error
+// containerName returns the hostname of a container, which for a pod is its name. A namespace that somebody has named keeps that name.
+func containerName(f nsfile.File, hostname string) string {
+	if hasChosenName(f) || f.PID == 0 {
+		return filepath.Base(f.Path)
+	}
+	return cmp.Or(hostname, "of process "+strconv.Itoa(f.PID))
 }
 
-// containerName returns the hostname of a container, which for a pod is its name. A namespace that somebody has named keeps that name.
-func containerName(f nsfile.File) string {
-	base := filepath.Base(f.Path)
+func hasChosenName(f nsfile.File) bool {
 	const uuidLen = len("00000000-0000-0000-0000-000000000000")
+	base := filepath.Base(f.Path)
 	generated := strings.HasPrefix(base, "cni-") || strings.HasPrefix(base, "netns-") || len(base) >= uuidLen
-	if filepath.Dir(f.Path) == netnsDir && !generated {
-		return base
+	return filepath.Dir(f.Path) == netnsDir && !generated
+}
+
+// hostnameOf returns "" unless a process has a UTS namespace of its own.
+func hostnameOf(pid int) string {
+	uts := fmt.Sprintf("/proc/%d/ns/uts", pid)
+	if pid == 0 || nsfile.Inode(uts) == nsfile.Inode("/proc/self/ns/uts") {
+		return ""
 	}
-	if f.PID == 0 {
-		return base
-	}
-	if uts := fmt.Sprintf("/proc/%d/ns/uts", f.PID); nsfile.Inode(uts) != nsfile.Inode("/proc/self/ns/uts") {
-		var names unix.Utsname
-		err := osthread.Disposable(func() error {
-			file, err := os.Open(uts)
-			if err != nil {
-				return err
-			}
-			defer file.Close()
-			return cmp.Or(unix.Setns(int(file.Fd()), unix.CLONE_NEWUTS), unix.Uname(&names))
-		})
-		if err == nil {
-			return unix.ByteSliceToString(names.Nodename[:])
+	var names unix.Utsname
+	err := osthread.Disposable(func() error {
+		file, err := os.Open(uts)
+		if err != nil {
+			return err
 		}
+		defer file.Close()
+		return cmp.Or(unix.Setns(int(file.Fd()), unix.CLONE_NEWUTS), unix.Uname(&names))
+	})
+	if err != nil {
+		return ""
 	}
-	return "of process " + strconv.Itoa(f.PID)
+	return unix.ByteSliceToString(names.Nodename[:])
 }
 
 // nameByMAC gives each container the name that belongs to one of its MAC addresses.
@@ -65,78 +62,49 @@ func nameByMAC(names map[string]string, inner []*facts.Namespace) {
 	}
 }
 
-// NameContainers applies Docker's names to containers and overlay networks, on a best-effort basis.
-func NameContainers(ctx context.Context, docker Docker, inner []*facts.Namespace) {
-	if len(inner) > 0 {
-		AskEngine(ctx, docker).Name(inner)
-	}
-}
-
-// Engine is Docker's list of running containers. The zero value stands for a host without Docker.
-type Engine struct {
-	docker     Docker
-	containers []Container
-}
-
-// Container is an entry of that list.
-type Container struct {
-	ID    string
-	Names []string
-	Ports []struct {
-		IP, Type                string
-		PublicPort, PrivatePort uint16
-	}
-	NetworkSettings struct {
-		Networks map[string]struct{ MacAddress, NetworkID string }
-	}
-}
-
-// Name returns the name that `docker ps` shows.
-func (c *Container) Name() string { return strings.TrimPrefix(cmp.Or(c.Names...), "/") }
-
-// AskEngine lists Docker's containers.
-func AskEngine(ctx context.Context, docker Docker) Engine {
-	ctx, cancel := context.WithTimeout(ctx, DockerTime)
-	defer cancel()
-	e := Engine{docker: docker}
-	_ = docker.Get(ctx, "/containers/json", &e.containers) // the host may have no Docker
-	return e
-}
-
-// Find returns the container with a name or an ID, or nil.
-func (e Engine) Find(text string) *Container {
-	const shortIDLen = 12
-	for i, c := range e.containers {
-		if slices.Contains(c.Names, "/"+text) || len(text) >= shortIDLen && strings.HasPrefix(c.ID, text) {
-			return &e.containers[i]
-		}
-	}
-	return nil
-}
-
-// File returns the network namespace of a container. It is zero if that has stopped.
-func (e Engine) File(ctx context.Context, c *Container) nsfile.File {
-	ctx, cancel := context.WithTimeout(ctx, DockerTime)
-	defer cancel()
-	var details struct{ State struct{ Pid int } }
-	if e.docker.Get(ctx, "/containers/"+url.PathEscape(c.ID)+"/json", &details) != nil || details.State.Pid == 0 {
-		return nsfile.File{}
-	}
-	path := fmt.Sprintf("/proc/%d/ns/net", details.State.Pid)
-	return nsfile.File{Path: path, Inode: nsfile.Inode(path), PID: details.State.Pid}
-}
-
-// Name applies Docker's names to containers and overlay networks.
-func (e Engine) Name(inner []*facts.Namespace) {
+// Name applies the names of the engines to containers and overlay networks.
+func Name(all facts.Containers, inner []*facts.Namespace) {
 	names, networks := map[string]string{}, map[string]string{}
-	for _, c := range e.containers {
-		for network, endpoint := range c.NetworkSettings.Networks {
-			names[endpoint.MacAddress] = c.Name()
-			networks[endpoint.NetworkID] = network
+	for _, c := range all {
+		if !c.Runs() || c.Infra || c.Joins != "" { // a pod of Podman keeps its host name
+			continue
+		}
+		for _, m := range c.Networks {
+			names[m.MAC], networks[m.NetworkID] = c.Name, m.Network
 		}
 	}
 	nameByMAC(names, inner)
 	nameOverlays(networks, inner)
+}
+
+// NameStarted applies the names of the engines to containers that Starts has found. Those that have stopped again have no MAC address
+// for their engine, so their host name counts if it is unique.
+func NameStarted(all facts.Containers, started []*facts.Namespace) {
+	byHostname := map[string][]string{}
+	for _, c := range all {
+		if c.Joins == "" && !c.Infra {
+			byHostname[c.Hostname] = append(byHostname[c.Hostname], c.Name)
+		}
+	}
+	for _, n := range started {
+		names := byHostname[n.Name]
+		switch {
+		case len(names) == 1:
+			n.Name = names[0]
+		case Exists(n): // otherwise another container may have got its MAC address
+			Name(all, []*facts.Namespace{n})
+		}
+	}
+	// A run may end before anybody sees its process. The engines give the next run the same address.
+	for _, n := range started {
+		i := slices.IndexFunc(started, func(other *facts.Namespace) bool {
+			c := all.Named(other.Name)
+			return c != nil && c.Restarts > 0 && slices.Equal(other.Addresses(), n.Addresses())
+		})
+		if i >= 0 && n.Name == filepath.Base(n.Path) && !hasChosenName(nsfile.File{Path: n.Path}) {
+			n.Name = started[i].Name
+		}
+	}
 }
 
 // nameOverlays names the namespaces of Docker's overlay networks. networks maps the ID of a network to its name.

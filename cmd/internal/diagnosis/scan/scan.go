@@ -259,7 +259,7 @@ func (s *scanner) read(id int) *facts.Namespace {
 		return n
 	}
 	if n.Role == facts.Container {
-		n.Name = containerName(file)
+		n.Name = containerName(file, hostnameOf(file.PID))
 	}
 	err := Enter(n, func() error { return readTables(n) })
 	if err != nil && n.Role == facts.Container {

@@ -1,7 +1,7 @@
 package scan
 
 import (
-	"context"
+	"fmt"
 	"slices"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
@@ -9,53 +9,40 @@ import (
 )
 
 // Unattached returns the containers that a snapshot lacks, because no veth leads to them. The machine's other namespaces may be other
-// hosts or sandboxes of programs, so a namespace counts only if Docker lists it, or if it has a macvlan or ipvlan device on one of the
+// hosts or sandboxes of programs, so a namespace counts only if an engine lists it, or if it has a macvlan or ipvlan device on one of the
 // host's.
-func Unattached(ctx context.Context, s *facts.Snapshot, engine Engine) (found []*facts.Namespace) {
-	known, macs := s.ByInode(), map[string]bool{}
-	for _, n := range s.Inner {
-		for _, l := range n.Links {
-			macs[l.MAC] = l.MAC != ""
+func Unattached(s *facts.Snapshot) (found []*facts.Namespace) {
+	known := s.ByInode()
+	for _, c := range s.Containers {
+		if c.Namespace != 0 && known[c.Namespace] == nil {
+			known[c.Namespace] = Read(FileOf(c), c.Name)
+			found = append(found, known[c.Namespace])
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, DockerTime)
-	defer cancel()
-	for _, c := range engine.containers {
-		if c.hasAny(macs) {
-			continue
-		}
-		if f := engine.File(ctx, &c); f.Inode != 0 && known[f.Inode] == nil {
-			known[f.Inode] = Read(f, c.Name())
-			found = append(found, known[f.Inode])
-		}
-	}
+	host := []nsfile.File{{Path: "/proc/self/ns/net"}}
 	for _, f := range Files(s.Host.Inode) {
-		if known[f.Inode] == nil && hasDeviceOnHost(f) {
+		if known[f.Inode] == nil && isAttached(f, host, "macvlan", "ipvlan") {
 			found = append(found, Read(f, ""))
 		}
 	}
 	return slices.DeleteFunc(found, func(n *facts.Namespace) bool { return n == nil })
 }
 
-func (c *Container) hasAny(macs map[string]bool) bool {
-	for _, e := range c.NetworkSettings.Networks {
-		if macs[e.MacAddress] {
-			return true
-		}
-	}
-	return false
+// FileOf returns the network namespace of a running container.
+func FileOf(c *facts.ContainerState) nsfile.File {
+	return nsfile.File{Path: fmt.Sprintf("/proc/%d/ns/net", c.PID), Inode: c.Namespace, PID: c.PID}
 }
 
-func hasDeviceOnHost(f nsfile.File) (has bool) {
+// isAttached reports whether a namespace has a device of some kinds whose peer or parent is in one of some other namespaces.
+func isAttached(f nsfile.File, others []nsfile.File, kinds ...string) (attached bool) {
 	_ = Enter(&facts.Namespace{Inode: f.Inode, Path: f.Path}, func() error { // the namespace may be gone
 		all, err := Devices(Here)
-		has = slices.ContainsFunc(all, func(d Device) bool {
-			stacked := d.Kind == "macvlan" || d.Kind == "ipvlan"
-			return stacked && d.Linked != Here && d.Linked == nsfile.ID("/proc/self/ns/net")
+		attached = slices.ContainsFunc(all, func(d Device) bool {
+			return slices.Contains(kinds, d.Kind) && d.Linked != Here && slices.Contains(nsfile.IDs(others), d.Linked)
 		})
 		return err
 	})
-	return has
+	return attached
 }
 
 // Read reads any namespace as a container. It returns nil if that is gone. name may be "".
@@ -75,7 +62,7 @@ func Read(f nsfile.File, name string) *facts.Namespace {
 		return nil
 	}
 	if name == "" {
-		n.Name = containerName(f)
+		n.Name = containerName(f, hostnameOf(f.PID))
 	}
 	return n
 }

@@ -12,9 +12,9 @@ import (
 	"github.com/google/nftables"
 	"github.com/vishvananda/netlink"
 
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/engines"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/scan"
-	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
 	"github.com/overlayd/overlayd/internal/kernel/route"
 	"github.com/overlayd/overlayd/internal/netfilter/nft"
 )
@@ -49,7 +49,8 @@ func read(ctx context.Context, docker string) (*state, error) {
 		return nil, err
 	}
 	if docker != "" {
-		scan.NameContainers(ctx, dockerapi.New(docker), inner)
+		containers, _ := engines.Host{Docker: docker}.List(ctx) // without them, the host names stay
+		scan.Name(containers, inner)
 	}
 	s := &state{Snapshot: &facts.Snapshot{Host: *host, Inner: inner}, clamps: map[uint64]int{}}
 	for _, n := range s.overlays() {

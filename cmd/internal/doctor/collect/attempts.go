@@ -12,9 +12,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/scan"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/locate"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/watch"
-	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/internal/kernel/nsfile"
-	"github.com/overlayd/overlayd/internal/text/printable"
 )
 
 // attempts is the collector that watches what containers try, and has the failures traced.
@@ -23,13 +21,14 @@ type attempts struct {
 	snapshot   *facts.Snapshot
 	containers []*facts.Namespace
 	unattached []*facts.Namespace // the containers that the snapshot lacks
+	unnamed    []*facts.Namespace // those that their engine did not list when the watch began
 	focus      *facts.Focus       // nil = all containers count
 	watcher    *watch.Watcher     // nil = it could not start
 	closing    sync.WaitGroup
 }
 
 // beginAttempts starts to watch. It fails only if Options.Container is set, and that container cannot be watched.
-func beginAttempts(ctx context.Context, o Options, s *facts.Snapshot, engine scan.Engine) (*attempts, error) {
+func beginAttempts(o Options, s *facts.Snapshot, starts *scan.Starts) (*attempts, error) {
 	c := &attempts{options: o, snapshot: s}
 	if o.Monitor == nil && os.Geteuid() != 0 { // the daemon may have the capabilities without root
 		if o.Container != "" {
@@ -41,22 +40,28 @@ func beginAttempts(ctx context.Context, o Options, s *facts.Snapshot, engine sca
 		s.Skip("Left out: the attempts of containers: %s.", o.Unwatched)
 		return c, nil
 	}
-	c.unattached = scan.Unattached(ctx, s, engine)
+	c.unattached = scan.Unattached(s)
 	isBridge := func(n *facts.Namespace) bool { return n.Role != facts.Container }
 	c.containers = slices.DeleteFunc(slices.Concat(s.Inner, c.unattached), isBridge)
-	cfg := watch.Config{Untraced: o.Monitor.Forbidden()}
+	cfg := watch.Config{Untraced: o.Monitor.Forbidden(), Starts: starts}
 	if o.Container != "" {
-		n, err := findFocus(ctx, o.Container, c.containers, engine)
+		n, err := findFocus(o.Container, c.containers, s)
 		if err != nil {
 			return nil, err
 		}
-		if !slices.Contains(c.containers, n) {
+		c.focus = describeFocus(o, n, s.Containers)
+		if n.Inode != 0 && !slices.Contains(c.containers, n) {
 			c.containers, c.unattached = append(c.containers, n), append(c.unattached, n)
 		}
-		c.focus = describeFocus(o, n, engine)
-		cfg.Focus, cfg.Host, cfg.Uplinks = n, &s.Host, outerDevices(&s.Host)
+		cfg.Focus, cfg.Isolated = n, s.Containers.Named(n.Name).Isolated()
+	}
+	cfg.Expected = c.focus != nil || s.Containers.First((*facts.ContainerState).Crashed) != nil
+	hasPorts := func(c *facts.ContainerState) bool { return len(c.Requested) > 0 }
+	if c.focus != nil || s.Containers.First(hasPorts) != nil {
+		cfg.Host, cfg.Uplinks = &s.Host, outerDevices(&s.Host)
 	}
 	cfg.Containers = c.containers
+	c.unnamed = starts.Know(slices.Concat(s.Namespaces(), c.unattached), s.Containers)
 	var err error
 	c.watcher, err = watch.Begin(cfg)
 	if err != nil && c.focus != nil {
@@ -95,10 +100,11 @@ func (c *attempts) watch(ctx context.Context) {
 }
 
 // list sets Snapshot.Watch. It needs Snapshot.Evidence.
-func (c *attempts) list() {
+func (c *attempts) list(ctx context.Context) {
 	if c.watcher == nil {
 		return
 	}
+	c.addStarted(ctx)
 	s, byInode := c.snapshot, c.snapshot.ByInode()
 	// The client's own node reports what a policy denies.
 	countedByOverlayd := func(namespace uint64) bool {
@@ -109,9 +115,12 @@ func (c *attempts) list() {
 	for _, what := range c.watcher.Skipped() {
 		s.Skip("Left out: %s.", what)
 	}
+	for _, a := range w.Attempts {
+		a.Meant = meantFor(s, a, hasSocket)
+	}
+	w.Attempts = slices.DeleteFunc(w.Attempts, func(a *facts.Attempts) bool { return !c.counts(a) })
 	if c.focus != nil {
 		w.Containers = 1
-		w.Attempts = slices.DeleteFunc(w.Attempts, func(a *facts.Attempts) bool { return !concernsFocus(&s.Host, c.focus, a) })
 		w.Attempts = withoutDuplicates(w.Attempts)
 	}
 	if quiet {
@@ -120,11 +129,39 @@ func (c *attempts) list() {
 	s.Watch = w
 }
 
+// addStarted names the containers that have started during the watch, and asks the engines again if their state has changed.
+func (c *attempts) addStarted(ctx context.Context) {
+	started := c.watcher.Started()
+	// Podman keeps the namespace of a container that it restarts, so only the process shows that.
+	hasExited := func(state *facts.ContainerState) bool {
+		return state.Namespace != 0 && nsfile.Inode(scan.FileOf(state).Path) != state.Namespace
+	}
+	if len(started) > 0 || c.snapshot.Containers.First(hasExited) != nil {
+		readEngines(ctx, c.options, c.snapshot)
+	}
+	isFocus := func(n *facts.Namespace) bool { return c.focus != nil && n.Inode == c.focus.Namespace }
+	scan.NameStarted(c.snapshot.Containers, slices.Concat(slices.DeleteFunc(c.unnamed, isFocus), started))
+	c.unattached = append(c.unattached, started...)
+	for _, n := range started {
+		if c.focus != nil && n.Name == c.focus.Name {
+			c.focus.Addresses = n.Addresses()
+		}
+	}
+}
+
+// counts reports whether some attempts belong into the snapshot. The host's uplinks also show those to its own programs.
+func (c *attempts) counts(a *facts.Attempts) bool {
+	if c.focus != nil {
+		return concernsFocus(&c.snapshot.Host, c.focus, a)
+	}
+	return a.Container != "" || a.Meant != nil
+}
+
 func (c *attempts) site() locate.Site {
 	return locate.Site{Host: &c.snapshot.Host, Inner: slices.Concat(c.snapshot.Inner, c.unattached), Explain: c.options.Explain}
 }
 
-// finish traces the failures. It fails if the focus has stopped meanwhile, because its attempts are then unknown.
+// finish traces the failures. It fails if the focus has stopped and shows no failure, because its attempts are then unknown.
 func (c *attempts) finish(ctx context.Context) error {
 	if c.watcher == nil {
 		return nil
@@ -134,9 +171,12 @@ func (c *attempts) finish(ctx context.Context) error {
 	if err := c.site().Trace(ctx, s.Watch); err != nil {
 		s.Skip("Left out: where failing attempts end: %v.", err)
 	}
-	stopped := func(n *facts.Namespace) bool { return n.Inode == c.focus.Namespace && nsfile.Inode(n.Path) != n.Inode }
-	if c.focus != nil && len(s.Watch.Failures()) == 0 && slices.ContainsFunc(c.containers, stopped) {
-		return api.Errorf(api.Refused, "container", "%s has stopped while doctor watched it: see its log", printable.Quote(c.focus.Name))
+	if c.focus == nil || len(s.Watch.Failures()) > 0 {
+		return nil
+	}
+	stillRuns := func(n *facts.Namespace) bool { return n.Inode == c.focus.Namespace && scan.Exists(n) }
+	if !slices.ContainsFunc(c.containers, stillRuns) {
+		return errStopped(c.focus.Name, s.Containers.Named(c.focus.Name))
 	}
 	return nil
 }

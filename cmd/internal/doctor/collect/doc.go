@@ -1,8 +1,10 @@
-// Package collect fills a snapshot from the kernel, from Docker and by probes. It judges nothing and changes no configuration.
+// Package collect fills a snapshot from the kernel, from Docker and Podman, and by probes.
+// It judges nothing and changes no configuration.
 //
 //   - host.go: the order of the collectors
 //   - namespaces.go, changes.go: the host's containers, which package scan reads, and what changes in them meanwhile
 //   - attempts.go: the order of watching and tracing; focus.go: the container that the user names
+//   - unpublished.go: the attempts to the host that were meant for a container
 //   - conntrack.go, ipsec.go, policy.go, swarm.go: one subject each
 //   - contact.go, failing.go: which hosts and servers package pathprobe tries
 //

@@ -1,12 +1,12 @@
 package collect
 
 import (
-	"context"
 	"fmt"
 	"net/netip"
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/scan"
@@ -17,14 +17,19 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/netname"
 )
 
-// findFocus returns the namespace that a text names. It may be none of containers.
-func findFocus(ctx context.Context, text string, containers []*facts.Namespace, engine scan.Engine) (*facts.Namespace, error) {
+// findFocus returns the namespace that a text names. It may be none of containers. It has only a name if the container is about to restart.
+func findFocus(text string, containers []*facts.Namespace, s *facts.Snapshot) (*facts.Namespace, error) {
 	file, name := nsfile.File{}, ""
-	if c := engine.Find(text); c != nil {
-		file, name = engine.File(ctx, c), c.Name()
-	} else if named := withName(containers, text); len(named) > 0 {
+	c := s.Containers.Find(text)
+	if c != nil && c.Runs() && !c.Inspected { // the scan has its name
+		text = c.Name
+	}
+	switch named := withName(containers, text); {
+	case c != nil && c.Namespace != 0:
+		file, name = scan.FileOf(c), c.Name
+	case len(named) > 0:
 		return onlyOne(text, named)
-	} else {
+	default:
 		file.Path = text
 		if !filepath.IsAbs(text) {
 			file.Path = filepath.Join(netname.Dir, filepath.Base(text))
@@ -41,6 +46,12 @@ func findFocus(ctx context.Context, text string, containers []*facts.Namespace, 
 	}
 	if n := scan.Read(file, name); n != nil {
 		return n, nil
+	}
+	if c != nil && (c.Status == facts.Restarting || c.KeepsRestarting(time.Now())) {
+		return &facts.Namespace{Role: facts.Container, Name: c.Name}, nil
+	}
+	if c != nil && !c.Runs() {
+		return nil, api.Errorf(api.NotFound, "container", "%s %s: see `%s`", printable.Quote(c.Name), c.Condition(time.Now()), c.Logs())
 	}
 	return nil, api.Errorf(api.NotFound, "container",
 		"no running container, pod or network namespace of this host has the name %s: run doctor on its host", printable.Quote(text))
@@ -75,23 +86,27 @@ func onlyOne(text string, found []*facts.Namespace) (*facts.Namespace, error) {
 	return nil, api.Errorf(api.Invalid, "container", "%s may be any of %s: choose one", printable.Quote(text), printable.List(choices))
 }
 
-// describeFocus adds the published ports that overlayd and Docker know.
-func describeFocus(o Options, n *facts.Namespace, engine scan.Engine) *facts.Focus {
+// errStopped is the error for a focus that has not run all the time. state may be nil.
+func errStopped(name string, state *facts.ContainerState) error {
+	what, advice := "has stopped while doctor watched it", "see its log"
+	if state != nil {
+		advice = "see `" + state.Logs() + "`"
+	}
+	if state.KeepsRestarting(time.Now()) {
+		what = state.Condition(time.Now()) + ", and doctor saw none of its attempts fail"
+		advice += ", or give --watch a longer time"
+	}
+	return api.Errorf(api.Refused, "container", "%s %s: %s", printable.Quote(name), what, advice)
+}
+
+// describeFocus adds the published ports that overlayd and the engines know.
+func describeFocus(o Options, n *facts.Namespace, all facts.Containers) *facts.Focus {
 	f := &facts.Focus{Name: n.Name, Namespace: n.Inode, Addresses: n.Addresses()}
 	for _, l := range n.Links {
 		f.Published = append(f.Published, o.Published[l.MAC]...)
 	}
-	c := engine.Find(n.Name)
-	if c == nil {
-		return f
-	}
-	for _, p := range c.Ports {
-		address, _ := netip.ParseAddr(p.IP) // without one, the port is on all addresses
-		protocol := facts.Protocol(p.Type)
-		if p.PublicPort != 0 && (protocol == facts.TCP || protocol == facts.UDP) {
-			at := netip.AddrPortFrom(address, p.PublicPort)
-			f.Published = append(f.Published, facts.Published{Protocol: protocol, At: at, To: p.PrivatePort})
-		}
+	if c := all.Named(n.Name); c != nil {
+		f.Published = append(f.Published, c.Published...)
 	}
 	return f
 }
@@ -100,8 +115,10 @@ func describeFocus(o Options, n *facts.Namespace, engine scan.Engine) *facts.Foc
 func concernsFocus(host *facts.Namespace, f *facts.Focus, a *facts.Attempts) bool {
 	to := a.Server.Addr()
 	switch {
-	case a.Namespace == f.Namespace, slices.Contains(f.Addresses, to):
+	case a.Namespace == f.Namespace, a.Changing && a.Container == f.Name, slices.Contains(f.Addresses, to):
 		return true
+	case a.Meant != nil:
+		return a.Meant.Container == f.Name
 	case a.Protocol == facts.DNS && a.Name == f.Name:
 		return a.Unsuccessful() > 0
 	case host.Owner(to) == nil || to.IsLoopback() && a.Container != "":

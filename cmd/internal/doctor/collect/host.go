@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/engines"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/pathprobe"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/scan"
@@ -24,7 +25,7 @@ import (
 
 // Options are what the caller knows of the host.
 type Options struct {
-	Docker    string            // the engine's socket, which need not exist; "" = do not ask
+	Engines   engines.Host
 	Networks  map[string]string // the names of overlayd's networks, by the names of their bridge namespaces
 	Endpoints map[string]string // the names of overlayd's endpoints, by MAC address
 	Monitor   *evidence.Monitor // remembers earlier losses; nil = there is none
@@ -94,6 +95,7 @@ func readARPIgnore(host *facts.Namespace) {
 // that fail, and probes the remotes of other programs' VXLAN devices.
 func Full(ctx context.Context, o Options) (*facts.Snapshot, error) {
 	begin, before := time.Now(), hostfacts.Read()
+	starts := scan.FollowStarts()
 	host, inner, err := Scan(o)
 	if err != nil {
 		return nil, err
@@ -103,9 +105,9 @@ func Full(ctx context.Context, o Options) (*facts.Snapshot, error) {
 	if o.Monitor != nil {
 		watch = o.Monitor.Begin
 	}
-	engine := askEngine(ctx, o)
-	engine.Name(inner)
-	attempts, err := beginAttempts(ctx, o, s, engine)
+	readEngines(ctx, o, s)
+	scan.Name(s.Containers, inner)
+	attempts, err := beginAttempts(o, s, starts)
 	if err != nil {
 		return nil, err
 	}
@@ -117,7 +119,7 @@ func Full(ctx context.Context, o Options) (*facts.Snapshot, error) {
 		swarmErr   error
 		duplicates []hostfacts.Duplicate
 	)
-	work.Go(func() { swarmErr = readSwarm(ctx, o.Docker, s) })
+	work.Go(func() { swarmErr = readSwarm(ctx, o.Engines.Docker, s) })
 	work.Go(func() { s.Remotes = pathprobe.Remotes(ctx, s) })
 	work.Go(func() { s.Tunnels = pathprobe.Tunnels(s) })
 	work.Go(func() { duplicates = findDuplicates(ctx, &s.Host) })
@@ -130,7 +132,7 @@ func Full(ctx context.Context, o Options) (*facts.Snapshot, error) {
 		s.Skip("Left out: the addresses of a Swarm, because Docker does not answer: %v.", swarmErr)
 	}
 	s.Evidence = losses.End(ctx)
-	attempts.list()
+	attempts.list(ctx)
 	work.Go(func() { reopen(s) })
 	err = attempts.finish(ctx)
 	work.Wait()

@@ -5,38 +5,35 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/scan"
-	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
 	"github.com/overlayd/overlayd/internal/netfilter/firewall"
 )
 
-// Namespaces returns the host's namespace, and those of its containers and of the bridges between them. It reads their
-// firewalls too. Without root, inner is empty.
-func Namespaces(ctx context.Context, o Options) (host *facts.Namespace, inner []*facts.Namespace, err error) {
-	host, inner, err = Scan(o)
-	if err == nil {
-		NameContainers(ctx, o, inner)
-		readFirewalls(append([]*facts.Namespace{host}, inner...))
+// Namespaces returns a snapshot with the host's namespace, those of its containers and of the bridges between them, and their firewalls.
+// Its Containers are not inspected. Without root, Inner is empty.
+func Namespaces(ctx context.Context, o Options) (*facts.Snapshot, error) {
+	host, inner, err := Scan(o)
+	if err != nil {
+		return nil, err
 	}
-	return host, inner, err
+	s := &facts.Snapshot{Host: *host, Inner: inner}
+	s.Containers, _ = o.Engines.List(ctx) // without them, the host names stay
+	scan.Name(s.Containers, inner)
+	readFirewalls(s.Namespaces())
+	return s, nil
 }
 
-// Scan is Namespaces without the firewalls, and without the names that Docker has.
+// Scan returns the namespaces without their firewalls, and without the names that the engines have.
 func Scan(o Options) (host *facts.Namespace, inner []*facts.Namespace, err error) {
 	return scan.Namespaces(scan.Options{Networks: o.Networks, Endpoints: o.Endpoints})
 }
 
-// NameContainers applies Docker's names, if the options have its socket.
-func NameContainers(ctx context.Context, o Options, inner []*facts.Namespace) {
-	if o.Docker != "" {
-		scan.NameContainers(ctx, dockerapi.New(o.Docker), inner)
+// readEngines sets Snapshot.Containers.
+func readEngines(ctx context.Context, o Options, s *facts.Snapshot) {
+	var err error
+	s.Containers, err = o.Engines.Read(ctx)
+	if err != nil {
+		s.Skip("Left out: the state of some containers: %v.", err)
 	}
-}
-
-func askEngine(ctx context.Context, o Options) scan.Engine {
-	if o.Docker == "" {
-		return scan.Engine{}
-	}
-	return scan.AskEngine(ctx, dockerapi.New(o.Docker))
 }
 
 func readFirewalls(all []*facts.Namespace) {

@@ -12,9 +12,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/engines"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/pathprobe"
-	"github.com/overlayd/overlayd/cmd/internal/diagnosis/scan"
 	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/kernel/route"
@@ -29,7 +29,7 @@ func readSwarm(ctx context.Context, socket string, s *facts.Snapshot) error {
 	if socket == "" {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, scan.DockerTime)
+	ctx, cancel := context.WithTimeout(ctx, engines.ListTime)
 	defer cancel()
 	docker := dockerapi.New(socket)
 	info, err := docker.Swarm(ctx)

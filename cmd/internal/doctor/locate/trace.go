@@ -43,6 +43,14 @@ func (s Site) namespace(inode uint64) *facts.Namespace {
 	return s.Host
 }
 
+// owner returns the container that has an address, or nil.
+func (s Site) owner(a netip.Addr) *facts.Namespace {
+	if i := slices.IndexFunc(s.Inner, func(n *facts.Namespace) bool { return slices.Contains(n.Addresses(), a) }); i >= 0 {
+		return s.Inner[i]
+	}
+	return nil
+}
+
 // Trace sets the field Trace of attempts that have failed, and the outcomes of the tests. It removes the tests that show nothing. The
 // steps of this host have no node.
 func (s Site) Trace(ctx context.Context, w *facts.Watch) error {
@@ -69,6 +77,10 @@ func (s Site) Trace(ctx context.Context, w *facts.Watch) error {
 	explaining.Wait()
 	for i, a := range chosen {
 		a.Trace = better(local[i], fromExplanation(explained[i]))
+		// The test has another source port than the client. If that is not refused too, it is the peer of the connected socket.
+		if a.Trace != nil && a.Silent() && !a.Test && verdict.Is(a.Trace.End, cause.StepPortConnected) {
+			a.Trace.Located, a.Trace.Arrived = false, true
+		}
 	}
 	spread(w.Attempts, chosen)
 	for _, a := range w.Attempts {
@@ -111,16 +123,22 @@ func (s Site) follow(ctx context.Context, chosen []*facts.Attempts, focus *facts
 	defer observer.Close()
 
 	probes, tracks := make([]*trace.Probe, len(chosen)), make([]*trace.Track, len(chosen))
+	standIn := make([]bool, len(chosen)) // the test does not take the client's path, so it counts only if it is refused
 	for i, a := range chosen {
 		from, source := s.namespace(a.Namespace), a.Client
 		if a.Inbound { // if its client does not come again, a test from here still shows a closed port
 			tracks[i], _ = observer.Expect(trace.Flow{Protocol: a.Protocol.Number(), Src: netip.AddrPortFrom(a.Client, 0), Dst: a.Server})
-			source = netip.Addr{}
+			source, standIn[i] = netip.Addr{}, true
 		}
 		if a.Inbound && a.Outcomes[facts.Refused] == 0 {
 			continue
 		}
 		probes[i], err = observer.Aim(from.Path, a.Protocol.Number(), source, a.Server)
+		if server := s.owner(a.Server.Addr()); err != nil && server != nil && a.Outcomes[facts.Refused] > 0 {
+			// The client has stopped. A test from the server itself still shows a closed port.
+			probes[i], err = observer.Aim(server.Path, a.Protocol.Number(), netip.Addr{}, a.Server)
+			standIn[i] = true
+		}
 		if err != nil { // the container has stopped
 			continue
 		}
@@ -136,6 +154,9 @@ func (s Site) follow(ctx context.Context, chosen []*facts.Attempts, focus *facts
 		if p != nil {
 			results[i] = s.fromFate(p.Await(answers))
 		}
+		if standIn[i] && results[i] != nil && !results[i].Located {
+			results[i] = nil
+		}
 	}
 	for _, t := range tracks {
 		if t != nil {
@@ -145,13 +166,8 @@ func (s Site) follow(ctx context.Context, chosen []*facts.Attempts, focus *facts
 	replies, cancel := context.WithTimeout(ctx, answerTime/2)
 	defer cancel()
 	for i, t := range tracks {
-		if t == nil {
-			continue
-		}
-		if t.Comes(replies, 0) {
+		if t != nil && t.Comes(replies, 0) {
 			results[i] = s.fromFate(t.Follow(replies, answerTime/2))
-		} else if results[i] != nil && !results[i].Located { // the test from here has not taken the client's path
-			results[i] = nil
 		}
 	}
 	return results, nil
@@ -159,7 +175,9 @@ func (s Site) follow(ctx context.Context, chosen []*facts.Attempts, focus *facts
 
 func (s Site) fromFate(f trace.Fate) *facts.Trace {
 	t := &facts.Trace{End: f.End, Answered: f.Answered, Arrived: f.Arrived, Located: f.End.Outcome == api.OutcomeDrops}
-	t.Tunneled = f.Exit != nil && f.Exit.Datagram != nil
+	if f.Exit != nil {
+		t.Tunneled, t.LeftFor = f.Exit.Datagram != nil, f.Exit.Flow.Dst.Addr()
+	}
 	// overlayd forwards packets without the host's tables, so those alone prove no loss.
 	onlyByTables := f.End.Place == trace.HostName && f.End.KernelReason == "" && !f.Diverted
 	if onlyByTables && slices.ContainsFunc(s.Inner, func(n *facts.Namespace) bool { return n.Role == facts.Network }) {

@@ -8,6 +8,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/merge"
+	"github.com/overlayd/overlayd/controlplane/api"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
@@ -23,12 +24,14 @@ func failingAttempts(s *facts.Snapshot, r *report) {
 	causes := slices.Clone(r.Findings)
 	byPlace := map[[3]string]*overlaydv1.Finding{}
 	for _, a := range s.Watch.Attempts {
+		in := byInode[a.Namespace]
 		x := failure{Attempts: a, host: s, containers: containers}
-		if !x.notable(byInode[a.Namespace]) {
+		x.changing = a.Changing || in != nil && in.Changing && in.Role == facts.Container
+		if !x.notable() {
 			continue
 		}
-		if f := x.causeAmong(causes); f != nil {
-			confirm(f, x.confirms(f))
+		if f := x.causeAmong(causes); f != nil && x.Meant == nil {
+			confirm(f, x.atMost(x.confirms(f)))
 			x.addTo(f)
 			continue
 		}
@@ -36,7 +39,7 @@ func failingAttempts(s *facts.Snapshot, r *report) {
 		key := [...]string{found.Node(), x.place(), string(found.ID + found.LastStep())}
 		if byPlace[key] == nil {
 			byPlace[key] = r.add(found)
-			byPlace[key].Weight = milder(byPlace[key].Weight, x.weight())
+			byPlace[key].Weight = milder(byPlace[key].Weight, x.atMost(x.weight()))
 		}
 		x.addTo(byPlace[key])
 		superseded := func(f *overlaydv1.Finding) bool { return x.supersedes(byPlace[key], f) }
@@ -50,13 +53,13 @@ type failure struct {
 	*facts.Attempts
 	host       *facts.Snapshot
 	containers map[netip.Addr]*facts.Namespace
+	changing   bool // the container in which they were seen has started or stopped meanwhile
 }
 
 // notable reports whether the attempts need a finding. A single failure that a test does not repeat is only listed, unless the user
-// asks about its container. So is that of a container that has just started or stopped. in may be nil.
-func (x failure) notable(in *facts.Namespace) bool {
-	changing := in != nil && in.Changing && in.Role == facts.Container
-	if changing && x.host.Watch.Focus == nil {
+// asks about its container. So is what a container may meet while it starts or stops.
+func (x failure) notable() bool {
+	if x.changing && x.host.Watch.Focus == nil && !x.outlastsStart() {
 		return false
 	}
 	answered := x.Trace != nil && x.Trace.Answered
@@ -64,6 +67,27 @@ func (x failure) notable(in *facts.Namespace) bool {
 		return x.Protocol == facts.DNS && x.Silent() && x.Trace != nil && !answered
 	}
 	return x.Failed() && (!answered || x.Unsuccessful() > 1 || x.host.Watch.Focus != nil)
+}
+
+// outlastsStart reports whether a failure is more than a side effect of a start or a stop. Those take a container's routes away, and
+// leave its server without a socket.
+func (x failure) outlastsStart() bool {
+	client := x.client()
+	if x.Inbound || x.Outcomes[facts.Answered] > 0 {
+		return false
+	}
+	if client.KeepsRestarting(x.host.Time) {
+		return true
+	}
+	return x.Worst() != facts.Unroutable && (x.Unsuccessful() > 1 || client.Crashed())
+}
+
+// atMost keeps the failures of a starting container from being a loss. Other hosts may not have learned of it yet.
+func (x failure) atMost(weight string) string {
+	if x.changing {
+		return milder(weight, api.WeightRisk)
+	}
+	return weight
 }
 
 // addTo lists the attempts in a finding.
@@ -91,6 +115,9 @@ func (x failure) addTo(f *overlaydv1.Finding) {
 // subjects returns the names and addresses of both ends.
 func (x failure) subjects() []string {
 	all := []string{x.Container}
+	if x.Meant != nil {
+		all = append(all, x.Meant.Container)
+	}
 	if focus := x.host.Watch.Focus; focus != nil {
 		all = append(all, focus.Name)
 	}

@@ -47,7 +47,8 @@ func (x failure) refusedBeyond() bool {
 	t := x.Trace
 	clientIsRefused := x.Outcomes[facts.Refused] > 0 && !x.Inbound
 	testLeftHost := t != nil && !t.Located && !t.Arrived
-	return clientIsRefused && testLeftHost
+	clientIsGone := t == nil && x.changing && !x.Server.Addr().IsLoopback()
+	return clientIsRefused && (testLeftHost || clientIsGone)
 }
 
 // traceNamesPlace reports whether the last step of the trace says more than that the packet has left the client.
@@ -75,7 +76,9 @@ func (x failure) endsAtNameServer() bool {
 // place returns where the attempts end, or where the evidence does.
 func (x failure) place() string {
 	switch {
-	case x.Detached:
+	case x.Meant != nil:
+		return cause.PlaceContainer.Named(x.Meant.Container)
+	case x.Detached, x.byEngine().ID == cause.AttemptsInternal:
 		return cause.PlaceContainer.Named(x.Container)
 	case x.endsOutside():
 		return x.Trace.End.Node
@@ -98,6 +101,9 @@ func (x failure) cause() cause.Cause {
 	a := args{
 		"attempts": x.sentence(), "client": x.clientArgument(), "server": x.serverArgument(), "place": x.place(), "node": x.node(),
 		"lookup": x.Protocol == facts.DNS && x.Server.Addr().IsGlobalUnicast(),
+	}
+	if configured := x.byEngine(); configured.Found() {
+		return configured.With(a)
 	}
 	t := x.Trace
 	vanished := t != nil && !t.Located && !t.Arrived && t.End.GetOutcome() == api.OutcomeUnknown
@@ -125,16 +131,39 @@ func (x failure) cause() cause.Cause {
 		a["answered"] = t.Answered
 		return cause.AttemptsUnconfirmed.With(a)
 	}
-	a["step"], a["decision"], a["reason"], a["advice"] = t.End.GetCause(), t.End.GetDecision(), t.End.GetReason(), t.End.GetRemedy()
-	return cause.Attempts.With(a)
+	return cause.Attempts.With(a).With(x.lastStep())
+}
+
+// lastStep returns the words of the step at which the trace has ended.
+func (x failure) lastStep() args {
+	end := x.Trace.End
+	reason, evidence := end.GetReason(), cause.Of(end).Evidence()
+	a := args{"step": end.GetCause(), "decision": end.GetDecision(), "reason": reason, "advice": end.GetRemedy()}
+	if plain, found := strings.CutSuffix(reason, "; "+evidence); found {
+		a["reason"], a["evidence"] = plain, evidence
+	}
+	if id := cause.Of(end).ID; id == cause.StepPortClosed || id == cause.StepOtherProtocol { // the attempts say that they are refused
+		a["decision"], a["logs"] = nil, x.serverLogs()
+	}
+	return a
 }
 
 // bearerOfName says whether a container of this host has the name that was looked up, and whether it is on the client's network.
 func (x failure) bearerOfName() args {
-	hasName := func(n *facts.Namespace) bool { return n.Role == facts.Container && strings.EqualFold(n.Name, x.Name) }
+	name := x.Name
+	if c := x.bearer(); c != nil { // the name may be an alias
+		name = c.Name
+	}
+	hasName := func(n *facts.Namespace) bool { return n.Role == facts.Container && strings.EqualFold(n.Name, name) }
 	i, client := slices.IndexFunc(x.host.Inner, hasName), x.host.ByInode()[x.Namespace]
-	if i < 0 || client == nil {
+	if client == nil { // it has started during the watch
+		client = x.containers[x.Client]
+	}
+	if i < 0 && strings.Contains(x.Name, ".") {
 		return args{"unknown": true}
+	}
+	if i < 0 || client == nil {
+		return args{"unknown": true, "short": true, "neighbors": x.neighbors()}
 	}
 	bearer := x.host.Inner[i]
 	for _, l := range client.Links {

@@ -50,7 +50,7 @@ func TestFailingAttempts(t *testing.T) {
 		row{"all work", func(s snap) { attempted(s, s.Inner[0], remoteDB, facts.Answered) }, "", ""},
 		row{"a server refuses", func(s snap) {
 			endsAt(attempted(withDB(s), s.Inner[0], "10.244.1.3:5433", facts.Refused), "container db", cause.StepPortClosed)
-		}, "risk attempts", "web to db:5433 (10.244.1.3): 8 of 8 refused; at container db: stops it: it says why|the cure"},
+		}, "risk attempts", "at container db: it says why; web to db:5433 (10.244.1.3): 8 of 8 refused|the cure"},
 		row{"many clients at one place", func(s snap) {
 			withDB(s)
 			for i := range 20 {
@@ -112,8 +112,8 @@ func TestFailingAttempts(t *testing.T) {
 		}, "risk attempts", "10.244.1.0/24 of the bridge cni0, where no container has it"},
 		row{"a dead name server", func(s snap) { lookup(s, facts.NoAnswer) }, "risk unanswered", "192.168.7.53:53/udp"},
 		row{"its ICMP errors are rate-limited", func(s snap) { lookup(s, facts.NoAnswer).Outcomes[facts.Refused] = 1 },
-			"risk attempts", "come from 192.168.7.53|resolv.conf"},
-		row{"and a second one", func(s snap) { lookup(s, facts.NoAnswer).Replaced = true }, "risk lookups", "another name server answers"},
+			"risk attempts", "192.168.7.53 refuses them|resolv.conf"},
+		row{"and a second one", func(s snap) { lookup(s, facts.NoAnswer).Replaced = true }, "risk lookups", "another one answers"},
 	)
 }
 

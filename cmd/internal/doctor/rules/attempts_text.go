@@ -17,7 +17,7 @@ func (x failure) sentence() string {
 			counts = append(counts, fmt.Sprintf("%d of %d %s", n, x.Total(), merge.OutcomeText(string(outcome))))
 		}
 	}
-	return x.ends() + ": " + strings.Join(counts, ", ") + x.vacancy()
+	return x.ends() + ": " + strings.Join(counts, ", ") + x.vacancy() + x.conditions()
 }
 
 // vacancy returns a clause if the host routes the server's address to its containers, and none of them has it.

@@ -31,7 +31,7 @@ func noRoute(c *scene) {
 	}
 	// A local program gets an error before there is a packet, so only a counter shows that. Resolvers raise that of IPv6 all the time.
 	r, noDefault := c.rise("IpOutNoRoutes"), c.in.Default() == nil
-	expected := c.host || c.in.Managed && noDefault
+	expected := c.host || c.in.Managed && noDefault || c.Containers.Named(c.in.Name).Isolated()
 	if r.Live.Count >= 2 && !expected && !c.known(cause.NoRoute, nil) {
 		c.add(api.WeightRisk, cause.NoRouteSockets.With(args{"amount": c.amount(r, "connection attempt"), "no_default": noDefault}), nil)
 	}

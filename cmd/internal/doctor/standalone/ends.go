@@ -7,18 +7,17 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/engines"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/scan"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
-	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/collect"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/resolver"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/trace"
@@ -36,7 +35,7 @@ type end struct {
 	name       string // without its kind
 	addresses  []netip.Prefix
 	source     netip.Addr // the address to send from, if FROM is one; invalid = any
-	resolvConf string     // its path, if Docker knows it
+	resolvConf string     // its path, if its engine knows it
 	bare       bool       // it has no interface but lo
 	joined     string     // the container whose network it has joined, if it is bare
 }
@@ -47,20 +46,27 @@ type host struct {
 	node  string
 	own   *facts.Namespace
 	inner []*facts.Namespace
+
+	engines    engines.Host
+	containers facts.Containers // not yet inspected
 }
 
 // errUnknown means that a text names nothing on this host.
 var errUnknown = errors.New("no container, pod, network namespace or process of this host has that name")
 
 func survey(ctx context.Context, o Options) (h *host, err error) {
-	h = &host{Options: o}
+	h = &host{Options: o, engines: engines.Host{Docker: o.Docker, Podman: true}}
 	h.node, err = os.Hostname()
 	if err != nil {
 		return nil, err
 	}
-	h.own, h.inner, err = collect.Namespaces(ctx, collect.Options{Docker: o.Docker})
-	h.inner = slices.DeleteFunc(h.inner, func(n *facts.Namespace) bool { return n.Path == "" })
-	return h, err
+	s, err := collect.Namespaces(ctx, collect.Options{Engines: h.engines})
+	if err != nil {
+		return nil, err
+	}
+	h.own, h.containers = &s.Host, s.Containers
+	h.inner = slices.DeleteFunc(s.Inner, func(n *facts.Namespace) bool { return n.Path == "" })
+	return h, nil
 }
 
 // Knows reports whether this host can watch a connection: its client is here, or it comes from elsewhere to a server here.
@@ -138,7 +144,7 @@ func (h *host) find(ctx context.Context, text string, client bool) (*end, error)
 	return e, err
 }
 
-// findContainer looks for a container or a pod, as NAME or NAMESPACE/NAME. Docker also knows those that the scan has not found.
+// findContainer looks for a container or a pod, as NAME or NAMESPACE/NAME. The engines also know those that the scan has not found.
 func (h *host) findContainer(ctx context.Context, text string, client bool) (*end, error) {
 	namespace, name, qualified := strings.Cut(text, "/")
 	e, err := h.only(text, func(n *facts.Namespace) bool {
@@ -147,32 +153,46 @@ func (h *host) findContainer(ctx context.Context, text string, client bool) (*en
 	if qualified {
 		return e, err
 	}
-	c := h.askDocker(ctx, text, client)
-	if c.Name == "" {
+	c := h.inspect(ctx, text)
+	// A server's ID is no name that the client could resolve.
+	if c == nil || !client && text != c.Name && c.Engine == facts.Docker {
 		return e, err
 	}
 	if errors.Is(err, errUnknown) {
-		if c.State.Pid == 0 {
+		if c.PID == 0 {
 			return nil, fmt.Errorf("the container %s does not run: start it", c.Name)
 		}
-		e, err = h.at(fmt.Sprintf("/proc/%d/ns/net", c.State.Pid), "container", c.Name)
+		e, err = h.at(scan.FileOf(c).Path, "container", c.Name)
 	}
-	if err == nil {
-		e.resolvConf = c.ResolvConfPath
-		if owner, ok := strings.CutPrefix(c.HostConfig.NetworkMode, "container:"); ok && e.bare {
-			e.joined = h.movedOn(ctx, owner, e)
-		}
+	if err != nil {
+		return nil, err
 	}
-	return e, err
+	e.resolvConf = c.ResolvConf
+	if c.Joins != "" && e.bare {
+		e.joined = h.movedOn(ctx, c.Joins, e)
+	}
+	return e, nil
 }
 
 // movedOn returns the name of a container if it is no longer in the namespace of e, or "".
 func (h *host) movedOn(ctx context.Context, container string, e *end) string {
-	c := h.askDocker(ctx, container, true)
-	if nsfile.Inode(fmt.Sprintf("/proc/%d/ns/net", c.State.Pid)) == nsfile.Inode(e.Path) {
+	c := h.inspect(ctx, container)
+	switch {
+	case c == nil:
+		return container
+	case c.Namespace == nsfile.Inode(e.Path):
 		return ""
 	}
-	return cmp.Or(c.Name, container)
+	return c.Name
+}
+
+// inspect returns the container with a name or an ID, or nil.
+func (h *host) inspect(ctx context.Context, text string) *facts.ContainerState {
+	c := h.containers.Find(text)
+	if c == nil || h.engines.Inspect(ctx, c) != nil {
+		return nil
+	}
+	return c
 }
 
 // cutOff returns the step for a client that has no interface, or nil.
@@ -184,31 +204,6 @@ func (e *end) cutOff() *overlaydv1.Step {
 		return verdict.Drops(cause.StepOwnerRestarted, cause.Args{"container": e.name, "owner": e.joined})
 	}
 	return verdict.Drops(cause.StepOnlyLoopback, nil)
-}
-
-// dockerContainer is a part of Docker's description of a container.
-type dockerContainer struct {
-	Name, ResolvConfPath string
-	State                struct{ Pid int }
-	HostConfig           struct{ NetworkMode string }
-}
-
-// askDocker returns the container with a name, or the zero value. A client may also be given by its ID.
-func (h *host) askDocker(ctx context.Context, text string, client bool) dockerContainer {
-	const shortIDLen = 12
-	if h.Docker == "" {
-		return dockerContainer{}
-	}
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
-	defer cancel()
-	var c dockerContainer
-	_ = dockerapi.New(h.Docker).Get(ctx, "/containers/"+url.PathEscape(text)+"/json", &c) // the host may have no Docker
-	c.Name = strings.TrimPrefix(c.Name, "/")
-	mayBeID := client && len(text) >= shortIDLen // Docker also takes "db" for the start of an ID
-	if c.Name != text && !mayBeID {
-		return dockerContainer{}
-	}
-	return c
 }
 
 // findOther looks for a named namespace, and then for the word "host" and the host's name. For a client, it goes on with

@@ -366,6 +366,12 @@ func (s *scene) atSocket() *overlaydv1.Step {
 		receiver = HostName
 	}
 	step := verdict.Unheard(receiver, p, k.listeners)
+	switch {
+	case k.connected:
+		return verdict.Amend(step, cause.StepPortConnected, nil)
+	case k.otherProtocol && cause.Of(step).ID == cause.StepPortClosed:
+		step = verdict.Amend(step, cause.StepOtherProtocol, cause.Args{"udp": p.Protocol == header.ProtoUDP})
+	}
 	return verdict.Redirected(step, s.flow.Dst, k.after.Dst, k.dnat, s.place.command)
 }
 

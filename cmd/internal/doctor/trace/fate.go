@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/kerneldrops"
@@ -345,10 +346,12 @@ func (t *Track) blame(f *Fate, s *scene, depth int) {
 		step = verdict.Amend(step, cause.StepVTEPSilent, cause.Args{s.via.manager(): true})
 		step.Place = cause.PlacePathTo.Named(s.flow.Dst.Addr())
 	}
+	evidence := s.evidence()
 	if s.seen != nil && s.seen.device.Kind != "loopback" {
-		step.Reason += "; it was last seen on " + s.seen.device.Name
+		evidence = "; it was last seen on " + s.seen.device.Name + evidence
 	}
-	step.Reason += s.evidence()
+	step.Reason += evidence
+	step.Arguments = cause.Of(step).With(cause.Args{"evidence": strings.TrimPrefix(evidence, "; ")}).Args
 	if s.drop != nil {
 		step.KernelReason = s.drop.Reason
 	}

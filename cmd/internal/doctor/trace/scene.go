@@ -63,7 +63,10 @@ type stackScene struct {
 
 	listens   bool
 	listeners []holders.Listener
-	vxlans    []vxlans.Device // the VXLAN devices whose sockets are in this namespace
+	// otherProtocol says that a program listens on the port for TCP where the packet is UDP, or the reverse.
+	otherProtocol bool
+	connected     bool            // a UDP socket has the port, and takes only the datagrams of its peer
+	vxlans        []vxlans.Device // the VXLAN devices whose sockets are in this namespace
 }
 
 // bridgeScene is what a bridge does with the frame.

@@ -173,12 +173,20 @@ func (k *stackScene) readSockets(tunnel bool) {
 	if tunnel {
 		k.vxlans, _ = vxlans.List() // they only add names
 	}
+	own, other := "tcp", "udp"
+	if f.Protocol == header.ProtoUDP {
+		own, other = other, own
+	}
 	k.listeners, _ = holders.Listeners(f.Protocol)
-	if len(k.listeners) == 0 { // the kernel may lack sock_diag
-		k.listens = holders.Bound(map[byte]string{header.ProtoTCP: "tcp", header.ProtoUDP: "udp"}[f.Protocol], f.Dst)
+	k.listens = slices.ContainsFunc(k.listeners, func(l holders.Listener) bool { return l.Takes(f.Dst, nameOf(k.in)) && !l.Full })
+	if k.listens {
 		return
 	}
-	k.listens = slices.ContainsFunc(k.listeners, func(l holders.Listener) bool { return l.Takes(f.Dst, nameOf(k.in)) && !l.Full })
+	bound := holders.Bound(own, f.Dst)
+	hasPort := func(l holders.Listener) bool { return l.At.Port() == f.Dst.Port() }
+	k.listens = bound && len(k.listeners) == 0 // the kernel may lack sock_diag
+	k.connected = bound && own == "udp" && !slices.ContainsFunc(k.listeners, hasPort)
+	k.otherProtocol = holders.Bound(other, f.Dst)
 }
 
 // covered reports whether an IPsec policy blocks or transforms a flow.

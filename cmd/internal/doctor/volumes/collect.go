@@ -10,7 +10,6 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
-	"github.com/overlayd/overlayd/cmd/internal/diagnosis/scan"
 	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
@@ -29,7 +28,7 @@ type Cluster interface {
 // Collector reads the volumes of containers.
 type Collector struct {
 	Cluster Cluster
-	Engine  scan.Docker // nil = there is none
+	Engine  Engine // nil = there is none
 }
 
 // view is what the cluster's state says about the shared names of one node.

@@ -20,6 +20,11 @@ import (
 // engineTime limits all requests of one reading. Another node waits a second longer for it.
 const engineTime = 2 * time.Second
 
+// Engine decodes Docker's answer to a GET request.
+type Engine interface {
+	Get(ctx context.Context, path string, out any) error
+}
+
 // listed is an entry of the engine's list of running containers.
 type listed struct {
 	ID, ImageID     string

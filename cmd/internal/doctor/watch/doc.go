@@ -4,6 +4,7 @@
 //	failed calls, dropped packets and stalled sockets --------+
 //
 //	watcher.go  the clock, and the loop that reads all containers
+//	restarts.go containers that start or stop meanwhile
 //	tap.go      the packet sockets of one container, and their budget
 //	filter.go   the socket filter
 //	packet.go   parsing

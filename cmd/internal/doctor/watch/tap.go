@@ -26,6 +26,9 @@ const (
 // packet of the machine.
 const maxDevices = 16
 
+// allDevices stands for the index of each device.
+const allDevices = 0
+
 // tap watches one namespace.
 type tap struct {
 	namespace *facts.Namespace
@@ -44,7 +47,7 @@ type tap struct {
 // open creates the sockets. It acts in the namespace of the calling thread.
 func (t *tap) open(devices []int) error {
 	if len(devices) > maxDevices {
-		devices = []int{0}
+		devices = []int{allDevices}
 	}
 	everything := filter(nil)
 	for _, index := range devices {

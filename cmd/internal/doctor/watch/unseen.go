@@ -55,7 +55,7 @@ func (l *listing) add(n *facts.Namespace, a *facts.Attempts) {
 	}
 	a.Namespace = n.Inode
 	if n.Role == facts.Container {
-		a.Container, a.Detached = n.Name, n.Detached()
+		a.Container, a.Detached, a.Changing = n.Name, n.Detached(), n.Changing
 	}
 	if a.Protocol != facts.DNS && !a.Inbound {
 		a.Name = l.names[n.Inode][a.Server.Addr()]

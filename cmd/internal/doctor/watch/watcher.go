@@ -16,7 +16,6 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/kerneldrops"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/scan"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/resolver"
-	"github.com/overlayd/overlayd/internal/kernel/nsfile"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/internal/text/printable"
 )
@@ -26,6 +25,12 @@ type Config struct {
 	Containers []*facts.Namespace
 	// Focus is a container whose name servers are tested if it stays quiet. It may be nil.
 	Focus *facts.Namespace
+	// Isolated says that the focus is not meant to resolve outside names, which is what that test asks for.
+	Isolated bool
+	// Starts, if set, finds further containers during the window.
+	Starts *scan.Starts
+	// Expected says that a container is about to start, or that clients may ask for one that has stopped.
+	Expected bool
 	// Host, if set, is watched for attempts from elsewhere on the devices Uplinks.
 	Host    *facts.Namespace
 	Uplinks []int
@@ -44,6 +49,9 @@ type Watcher struct {
 	failed  []kerneldrops.FailedCall
 	unsent  []netip.Addr // the name servers of the focus to which its test could not be sent
 	skipped []string
+
+	started    []*facts.Namespace
+	nextSearch time.Time
 }
 
 // Begin starts to watch. It leaves out a container that it cannot watch, and fails if that is the focus. The caller must call Close.
@@ -67,10 +75,10 @@ func Begin(cfg Config) (*Watcher, error) {
 			w.Close()
 			return nil, fmt.Errorf("cannot watch %s: %w", n.Title(), err)
 		}
-		if err != nil && exists(n) {
+		if err != nil && scan.Exists(n) {
 			unwatched, firstErr = append(unwatched, n.Title()), cmp.Or(firstErr, err)
 		}
-		w.poll(0) // a busy container fills its sockets meanwhile
+		w.poll() // a busy container fills its sockets meanwhile
 	}
 	if firstErr != nil {
 		w.skipped = append(w.skipped, fmt.Sprintf("the attempts of %s: %v", printable.List(unwatched), firstErr))
@@ -97,6 +105,9 @@ func (w *Watcher) add(n *facts.Namespace) error {
 	if n == w.cfg.Host {
 		devices, t.ledger.onlyInbound = w.cfg.Uplinks, true
 	}
+	if n.Changing { // it may still get devices and addresses
+		devices, t.ledger.owns = []int{allDevices}, func(netip.Addr) bool { return true }
+	}
 	err := scan.Enter(n, func() error {
 		t.mayRefuse = n.Role == facts.Container && mayRefuse(n)
 		return t.open(devices)
@@ -116,8 +127,6 @@ func (w *Watcher) add(n *facts.Namespace) error {
 	return nil
 }
 
-func exists(n *facts.Namespace) bool { return n.Role == facts.Host || nsfile.Inode(n.Path) == n.Inode }
-
 func (w *Watcher) traceCalls() {
 	why := w.cfg.Untraced
 	if why == "" {
@@ -136,10 +145,12 @@ func (w *Watcher) Skipped() []string { return w.skipped }
 
 // Run watches for a time, and then until the last attempts can be judged. It returns early if ctx ends.
 func (w *Watcher) Run(ctx context.Context, window time.Duration) {
-	if len(w.taps) == 0 {
+	isContainer := func(t *tap) bool { return t.namespace.Role == facts.Container }
+	if !slices.ContainsFunc(w.taps, isContainer) && !w.cfg.Expected {
 		return
 	}
 	w.until(ctx, func(now time.Time) bool { return now.Sub(w.began) >= window })
+	w.cfg.Starts = nil
 	w.finishCalls()
 	for _, fd := range w.testIfQuiet() {
 		defer unix.Close(fd)
@@ -171,7 +182,8 @@ func (w *Watcher) until(ctx context.Context, done func(now time.Time) bool) {
 	)
 	renewed, checked := time.Now(), time.Time{}
 	for loop.Sleep(ctx, rest) {
-		w.poll(tick)
+		w.addStarted(time.Now())
+		w.poll()
 		now := time.Now()
 		if now.Sub(checked) >= tick {
 			if done(now) {
@@ -182,19 +194,19 @@ func (w *Watcher) until(ctx context.Context, done func(now time.Time) bool) {
 		if now.Sub(renewed) >= time.Second {
 			for _, t := range w.taps {
 				t.renew(now)
-				w.poll(0)
+				w.poll()
 			}
 			renewed = time.Now()
 		}
 	}
 }
 
-func (w *Watcher) poll(wait time.Duration) {
+func (w *Watcher) poll() {
 	var (
-		events [128]unix.EpollEvent
+		events [512]unix.EpollEvent
 		buf    [snapLen]byte
 	)
-	n, _ := unix.EpollWait(w.epoll, events[:], int(wait.Milliseconds())) // after a signal, the caller polls again
+	n, _ := unix.EpollWait(w.epoll, events[:], 0) // the caller polls again
 	for _, e := range events[:max(n, 0)] {
 		w.byFD[e.Fd].read(int(e.Fd), buf[:], time.Now())
 	}
@@ -204,10 +216,13 @@ func (w *Watcher) poll(wait time.Duration) {
 func (w *Watcher) testIfQuiet() (sockets []int) {
 	focus := w.cfg.Focus
 	i := slices.IndexFunc(w.taps, func(t *tap) bool { return t.namespace == focus })
-	if i < 0 || !w.isQuiet(w.taps[i]) {
+	if i < 0 || !w.isQuiet(w.taps[i]) || !scan.Exists(focus) {
 		return nil
 	}
 	w.taps[i].tested = true
+	if w.cfg.Isolated {
+		return nil
+	}
 	servers := resolver.Client{Path: focus.Path}.Config().Servers
 	_ = scan.Enter(focus, func() error { // the container may have stopped
 		for _, text := range servers {
@@ -251,7 +266,12 @@ func (w *Watcher) isQuiet(t *tap) bool {
 // overlayd's. quiet says that the focus has had no attempts with others.
 func (w *Watcher) Result(evidence *facts.Evidence, own func(namespace uint64) bool) (result *facts.Watch, quiet bool) {
 	result = &facts.Watch{}
-	l, processes := newListing(w.cfg.Containers), sync.OnceValue(resolver.ListProcesses)
+	w.joinRestarts()
+	var watched []*facts.Namespace
+	for _, t := range w.taps {
+		watched = append(watched, t.namespace)
+	}
+	l, processes := newListing(watched), sync.OnceValue(resolver.ListProcesses)
 	for _, t := range w.taps {
 		n := t.namespace
 		result.Sampled = result.Sampled || n.Role == facts.Container && (t.sampled || t.ledger.overfull)
@@ -296,7 +316,11 @@ func (w *Watcher) isOwnOfFocus(a *facts.Attempts) bool {
 func searchDomains(t *tap, processes func() resolver.Processes) []string {
 	for who, tally := range t.ledger.tallies {
 		if who.protocol == facts.DNS && len(tally.outcomes) > min(1, tally.outcomes[facts.Answered]) {
-			return resolver.Client{Path: t.namespace.Path, Processes: processes()}.Config().Search
+			config := resolver.Client{Path: t.namespace.Path, Processes: processes()}.Config()
+			if !scan.Exists(t.namespace) {
+				return t.ledger.guessDomains()
+			}
+			return config.Search
 		}
 	}
 	return nil

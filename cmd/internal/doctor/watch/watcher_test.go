@@ -72,7 +72,7 @@ func TestBusyContainer(t *testing.T) {
 				_, from, errReceive := server.ReadFrom(make([]byte, 1))
 				_, errReply := server.WriteTo([]byte{0}, from)
 				linktest.Must(t, errSend, errReceive, errReply, c.Close())
-				w.poll(0)
+				w.poll()
 			}
 		}
 		dial("tcp", "127.0.0.1:81")
