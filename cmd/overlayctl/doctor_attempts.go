@@ -14,10 +14,20 @@ import (
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// foldAttempts prints the failing attempts of a finding, except those with which its problem begins.
+// headline returns the problem of a finding without the attempts and the evidence at its end, which get lines of their own.
+func headline(f *overlaydv1.Finding) string {
+	c := cause.Of(f)
+	problem := strings.TrimSuffix(f.Problem, "; "+c.Evidence())
+	if slices.Contains(f.Attempts, c.Attempts()) {
+		problem = strings.TrimSuffix(problem, "; "+c.Attempts())
+	}
+	return problem
+}
+
+// foldAttempts prints the failing attempts of a finding, except those that its headline has.
 func (a *app) foldAttempts(out *strings.Builder, f *overlaydv1.Finding) {
 	const most = 5
-	lines := slices.DeleteFunc(slices.Clone(f.Attempts), func(line string) bool { return line == cause.Of(f).Attempts() })
+	lines := slices.DeleteFunc(slices.Clone(f.Attempts), func(line string) bool { return strings.Contains(headline(f), line) })
 	label := "Failing: "
 	if len(lines) < len(f.Attempts) {
 		label = "Also: "
@@ -31,13 +41,16 @@ func (a *app) foldAttempts(out *strings.Builder, f *overlaydv1.Finding) {
 	}
 }
 
-// listAttempts prints a table of all attempts.
-func (a *app) listAttempts(out *strings.Builder, res *overlaydv1.DiagnoseResponse) {
+// listAttempts prints a table of all attempts, or of those that have failed.
+func (a *app) listAttempts(out *strings.Builder, res *overlaydv1.DiagnoseResponse, all bool) {
 	if len(res.Attempts) == 0 {
 		return
 	}
 	t := newTable(out, left("NODE"), left("CLIENT"), left("SERVER"), left("PROTOCOL"), left("NAME"), left("OUTCOME"))
 	for _, x := range res.Attempts {
+		if !all && !x.Failed {
+			continue
+		}
 		client, server := cmp.Or(x.Container, "host"), x.Server
 		if x.Inbound {
 			client = x.Client

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
@@ -60,5 +61,40 @@ func TestExitCodeFollowsTheContainer(t *testing.T) {
 		if errors.Is(err, errLoss) != (failed > 0) || !strings.Contains(out.String(), `\x1b[2Jexample.com`) {
 			t.Errorf("%d have failed: %v\n%s", failed, err, &out)
 		}
+	}
+}
+
+func TestNoAllClearBesideAFailure(t *testing.T) {
+	for _, withDaemon := range []bool{false, true} {
+		res := &overlaydv1.DiagnoseResponse{
+			Nodes: []string{"h1"}, Watch: &overlaydv1.Watch{Nodes: []string{"h1"}, Containers: 2, Attempts: 3, Failed: 2},
+			Attempts: []*overlaydv1.Attempts{
+				{Container: "app", Outcomes: map[string]uint32{"refused": 2}, Failed: true},
+				{Container: "web", Outcomes: map[string]uint32{"answered": 1}},
+			},
+		}
+		var out strings.Builder
+		err := (&app{environment: environment{stdout: &out, stderr: &out}}).showFindings(res, doctorFlags{}, withDaemon)
+		text := out.String()
+		clears := strings.Contains(text, "Nothing is wrong") || strings.Contains(text, "no fault")
+		if err != nil || clears || !strings.Contains(text, "FAILS: 2 refused") || strings.Contains(text, "web") {
+			t.Errorf("%v\n%s", err, text)
+		}
+	}
+}
+
+func TestFindingLeadsWithItsCause(t *testing.T) {
+	const attempts = "app to db:5433: 2 of 2 refused"
+	f := cause.Attempts.With(cause.Args{
+		"place": "container db", "reason": "nobody listens", "attempts": attempts, "advice": "start it", "evidence": "NO_SOCKET on \x1b[2J",
+	}).Finding()
+	f.Node, f.Attempts = "h1", []string{attempts}
+	var out strings.Builder
+	res := &overlaydv1.DiagnoseResponse{Nodes: []string{"h1"}, Findings: []*overlaydv1.Finding{f}}
+	err := (&app{environment: environment{stdout: &out}}).printFindings(res, true, false)
+	const want = "1. Loss on h1: at container db: nobody listens\n   Failing: " + attempts + "\n   Remedy: start it\n" +
+		"   Evidence: NO_SOCKET on \\x1b[2J\n\n"
+	if err != nil || !strings.HasPrefix(out.String(), want) {
+		t.Errorf("%v\n%s", err, &out)
 	}
 }

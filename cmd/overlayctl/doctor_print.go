@@ -5,6 +5,7 @@ import (
 	"io"
 	"strings"
 
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/merge"
 	"github.com/overlayd/overlayd/controlplane/api"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
@@ -56,20 +57,28 @@ func (a *app) printFindings(res *overlaydv1.DiagnoseResponse, withDaemon, listed
 		if a.colors {
 			weight = paint(weight)
 		}
-		fold(&out, fmt.Sprintf("%d. %s on %s: ", i+1, weight, printable.List(merge.Nodes(f))), stepIndent, f.Problem, a.prose())
+		fold(&out, fmt.Sprintf("%d. %s on %s: ", i+1, weight, printable.List(merge.Nodes(f))), stepIndent, headline(f), a.prose())
 		a.foldAttempts(&out, f)
 		if f.Effect != "" {
 			fold(&out, stepIndent+"Effect: ", stepIndent, f.Effect, a.prose())
 		}
 		a.foldFix(&out, f.Remedy, a.prose())
+		if evidence := cause.Of(f).Evidence(); evidence != "" {
+			fold(&out, stepIndent+"Evidence: ", stepIndent, evidence, a.prose())
+		}
 		out.WriteByte('\n')
 	}
 	if len(shown) < len(res.Findings) {
 		fmt.Fprintf(&out, "These are the worst %d of %d findings. `-o json` has all.\n\n", len(shown), len(res.Findings))
 	}
 	container := res.GetWatch().GetContainer()
-	allClear := len(res.Findings) == 0 && container == ""
-	if len(res.Findings) == 0 && container != "" {
+	unexplained := len(res.Findings) == 0 && res.GetWatch().GetFailed() > 0
+	allClear := len(res.Findings) == 0 && container == "" && !unexplained
+	if unexplained {
+		fold(&out, "", "", "Some attempts failed, and no cause was found. They may have met a container that was starting or stopping, "+
+			"or a fault that is over. If that happens again, give --watch a longer time.", a.prose())
+		out.WriteByte('\n')
+	} else if len(res.Findings) == 0 && container != "" {
 		fmt.Fprintf(&out, "No fault was found for %s.\n\n", container)
 	}
 	if allClear && withDaemon { // scripts look for it in the first line
@@ -81,8 +90,8 @@ func (a *app) printFindings(res *overlaydv1.DiagnoseResponse, withDaemon, listed
 		noFault = fmt.Sprintf("The checks without overlayd found no fault on %s.\n", list(res.Nodes))
 	}
 	out.WriteString(a.label(noFault, ""))
-	if listed {
-		a.listAttempts(&out, res)
+	if listed || unexplained {
+		a.listAttempts(&out, res, listed)
 	}
 	// Scripts compare the daemon's all-clear as a whole, so there the count of attempts goes to the standard error.
 	var aside strings.Builder
@@ -100,7 +109,7 @@ func (a *app) printFindings(res *overlaydv1.DiagnoseResponse, withDaemon, listed
 		fold(&out, "", "", note, a.prose())
 	}
 	out.WriteString(a.label("", noFault))
-	if len(res.Findings) > 0 {
+	if len(res.Findings) > 0 || unexplained {
 		fmt.Fprintf(&out, "Examined: %s.\n", list(res.Nodes))
 	}
 	_, err := io.WriteString(printable.Raw(a.stdout), out.String())
