@@ -372,6 +372,9 @@ func TestExplainCauses(t *testing.T) {
 	shell(t, containers[1], "nft 'table ip n { chain p { type nat hook prerouting priority dstnat; tcp dport 81 redirect to :15001; }; }'")
 	says(`LOST.*rule 1 of chain p .*redirects .*:15001`, "web1", "web2:81")
 
+	shell(t, hosts[1].host, "nft 'table ip n { chain p { type nat hook prerouting priority dstnat; tcp dport 443 redirect to :3128; }; }'")
+	says(`UNKNOWN: its firewall may send it to another destination.*rule 1 of chain p .*It is unknown`, "web2", "203.0.113.9:443")
+
 	published := hosts[1].address() + ":8080"
 	shell(t, hosts[1].host, "nft 'table ip f { chain f { type filter hook forward priority 0; policy drop; }; }'")
 	says(`LOST: its firewall drops it.*Remedy.*dnat`, "203.0.113.9", published)

@@ -85,7 +85,7 @@ func (r *Ruleset) compile(t *Table, name string, a nft.Attrs) step {
 		})
 	case "payload":
 		if a.Get(unix.NFTA_PAYLOAD_DREG) == nil {
-			return opaque()
+			return opaque
 		}
 		return payload(a)
 	case "immediate":
@@ -117,14 +117,19 @@ func (r *Ruleset) compile(t *Table, name string, a nft.Attrs) step {
 		return target(a.Get(unix.NFTA_TARGET_NAME).Text(), info(a.Get(unix.NFTA_TARGET_INFO)))
 	case "reject":
 		return decide(verdict{code: codeDrop})
-	case "queue", "tproxy", "synproxy", "fwd":
-		return opaque()
+	case "queue", "synproxy":
+		return opaque
+	case "tproxy", "fwd":
+		return divert
 	case "notrack":
 		return notrack
 	case "masq":
 		return masquerade(uint32(number(unix.NFTA_MASQ_FLAGS)))
 	case "redir":
-		return func(e *evaluation) truth { return e.redirect(e.registerBytes(a.Get(unix.NFTA_REDIR_REG_PROTO_MIN), 2)) }
+		return func(e *evaluation) truth {
+			port, exact := e.registerRange(a.Get(unix.NFTA_REDIR_REG_PROTO_MIN), a.Get(unix.NFTA_REDIR_REG_PROTO_MAX), 2)
+			return e.redirect(natRange{port: port, inexact: !exact})
+		}
 	case "nat":
 		if number(unix.NFTA_NAT_TYPE) == unix.NFT_NAT_SNAT {
 			return snat(uint32(number(unix.NFTA_NAT_FLAGS)))
@@ -188,13 +193,23 @@ func destinationNAT(a nft.Attrs) step {
 		if otherFamily {
 			return no
 		}
-		register := a.Get(unix.NFTA_NAT_REG_ADDR_MIN)
-		address := e.registerBytes(register, dst.BitLen()/8)
-		if register != nil && address == nil { // the rule sets an address, but its value is unknown
-			return opaque()(e)
+		address, exactAddress := e.registerRange(a.Get(unix.NFTA_NAT_REG_ADDR_MIN), a.Get(unix.NFTA_NAT_REG_ADDR_MAX), dst.BitLen()/8)
+		if address == nil && !exactAddress { // the rule sets an address, but its value is unknown
+			return opaque(e)
 		}
-		return e.dnat(address, e.registerBytes(a.Get(unix.NFTA_NAT_REG_PROTO_MIN), 2))
+		port, exactPort := e.registerRange(a.Get(unix.NFTA_NAT_REG_PROTO_MIN), a.Get(unix.NFTA_NAT_REG_PROTO_MAX), 2)
+		return e.dnat(natRange{address: address, port: port, inexact: !exactAddress || !exactPort})
 	}
+}
+
+// registerRange returns the first value of the range between two registers, and whether it is known to be the only one. A rule
+// without the registers changes nothing, which is exact.
+func (e *evaluation) registerRange(first, last nft.Attrs, n int) (low []byte, exact bool) {
+	if first == nil {
+		return nil, true
+	}
+	low = e.registerBytes(first, n)
+	return low, low != nil && (last == nil || bytes.Equal(low, e.registerBytes(last, n)))
 }
 
 // payload loads bytes of the packet. The kernel leaves the rule if the packet is too short for that.

@@ -112,6 +112,48 @@ func TestAgreesWithKernel(t *testing.T) {
 	}
 }
 
+// TestDivertedByRealRules reads each kind of rule from the kernel, for a packet that the namespace would forward.
+func TestDivertedByRealRules(t *testing.T) {
+	const nat, mangle = "type nat hook prerouting priority -100", "type filter hook prerouting priority -150"
+	// NET stands for the addresses without their last digit, and <> for the brackets of an IPv6 address.
+	for _, c := range []struct {
+		chain, nft, iptables string
+		diverted             bool
+	}{
+		{nat, "redirect to :3128", "REDIRECT --to-ports 3128", true},
+		{nat, "redirect", "REDIRECT", true},
+		{nat, "dnat IP to NET7", "DNAT --to NET7", false},
+		{nat, "dnat IP to <NET7>:81", "DNAT --to <NET7>:81", false},
+		{nat, "dnat IP to NET7-NET9", "DNAT --to NET7-NET9", true},
+		{nat, "dnat IP to <NET7>:70-90", "DNAT --to <NET7>:70-90", true},
+		{nat, "meta length 60 dnat IP to NET7", "DNAT --to NET7 -m length --length 60", true},
+		{nat, "dnat IP prefix to NET0/23", "NETMAP --to NET0/23", true},
+		{mangle, "tproxy to :3128", "TPROXY --on-port 3128", true},
+	} {
+		for i, tool := range []string{"nft", "nft", "iptables-nft", "ip6tables-nft", "iptables-legacy", "ip6tables-legacy"} {
+			script := fmt.Sprintf("nft 'table inet t { chain p { %s; tcp dport 80 %s; }; }'", c.chain, c.nft)
+			if tool != "nft" {
+				script = fmt.Sprintf("%s -t %s -A PREROUTING -p tcp -j %s", tool, map[string]string{nat: "nat", mangle: "mangle"}[c.chain], c.iptables)
+			}
+			prefix, words := "192.0.2.", []string{" IP ", " ip ", "<", "", ">", ""}
+			if i%2 == 1 {
+				prefix, words = "2001:db8::", []string{" IP ", " ip6 ", "<", "[", ">", "]"}
+			}
+			script = strings.NewReplacer(append(words, "NETMAP", "NETMAP", "NET", prefix)...).Replace(script)
+			t.Run(tool, func(t *testing.T) {
+				linktest.Need(t, tool)
+				linktest.Enter(t)
+				sh(t, script)
+				p := syn(prefix, 80)
+				p.ToLocal = false
+				if r := predict(t, p); (r.Diverted != nil) != c.diverted {
+					t.Errorf("%s: diverted by %v, to %v", script, r.Diverted, r.Targets)
+				}
+			})
+		}
+	}
+}
+
 func TestResult(t *testing.T) {
 	input := func(rules string) string {
 		return "nft 'table inet t { chain i { type filter hook input priority 0; " + rules + "; }; }'"

@@ -149,6 +149,9 @@ type Result struct {
 	Depends   Depends // of the rules that may decide
 	PerPacket *Rule   // the first of them that has OnPacket, or else OnRate
 
+	// Diverted is the first rule after which the packet's destination is unknown; nil = none. What later rules do is then a guess.
+	Diverted *Rule
+
 	Packet      Packet           // after DNAT to the first target
 	Targets     []netip.AddrPort // the possible destinations after DNAT
 	SNAT        *Rule            // nil = none
@@ -306,6 +309,7 @@ func (w *walk) enterIfSeen(c *Chain) {
 type outcomes struct {
 	accept, drop *Rule // a rule that may accept the packet, and one that may drop it; nil = none
 	returns      bool  // the packet may return to the calling chain
+	untranslated bool  // a rule may accept it without DNAT
 	doubt        *Rule // a rule with unknown matches that has a verdict, preferably one that drops
 }
 
@@ -318,6 +322,14 @@ func (o *outcomes) add(later outcomes) {
 	o.accept = cmp.Or(later.accept, o.accept)
 	o.drop = cmp.Or(later.drop, o.drop)
 	o.returns = o.returns || later.returns
+	o.untranslated = o.untranslated || later.untranslated
+}
+
+// maySkipDNAT reports whether a packet may pass a chain without meeting any of its DNAT targets. A load balancer that draws among
+// several targets is taken to leave no gap.
+func (o *outcomes) maySkipDNAT(targets int) bool {
+	balances := targets > 1 && o.doubt != nil && o.doubt.Random
+	return (o.returns || o.untranslated) && !balances
 }
 
 func (w *walk) enter(c *Chain) {
@@ -325,7 +337,11 @@ func (w *walk) enter(c *Chain) {
 	if p := &w.Packet; p.to.IsValid() && !c.before(*nftables.ChainPriorityNATDest) {
 		p.translate(p.to)
 	}
+	earlier := len(w.Targets)
 	o := w.chain(c.Name, yes, 0)
+	if targets := len(w.Targets) - earlier; targets > 0 && o.maySkipDNAT(targets) {
+		w.Diverted = cmp.Or(w.Diverted, o.doubt)
+	}
 	if policy := (&Rule{Base: c, Chain: c.Name}); o.returns && c.drops {
 		o.drop = policy
 	} else if o.returns {
@@ -433,6 +449,7 @@ type evaluation struct {
 	registers [80]octet
 	device    bool // the last load was a device's name
 	meant     bool // the rule names a device of the packet, or established connections; see Packet.Class
+	rewrites  bool // its verdict is DNAT
 	depends   Depends
 }
 
@@ -453,7 +470,7 @@ func (e *evaluation) run(r rule) bool {
 func (e *evaluation) take(v verdict, depth int) (o outcomes, continues bool) {
 	switch v.code {
 	case codeAccept:
-		o.accept = &e.rule
+		o.accept, o.untranslated = &e.rule, !e.rewrites
 	case codeDrop:
 		o.drop = &e.rule
 		certain := e.holds == yes && e.reached == yes && !e.mayHaveLeft

@@ -98,7 +98,7 @@ func lookup(t *Table, a nft.Attrs) step {
 		case to.Number() != unix.NFT_REG_VERDICT:
 			e.store(to, nil)
 		case len(data) == 0:
-			opaque()(e)
+			opaque(e)
 		default:
 			for _, d := range data {
 				e.verdicts = append(e.verdicts, verdictOf(d))

@@ -19,8 +19,24 @@ func decide(possible ...verdict) step {
 	return func(e *evaluation) truth { e.verdicts = possible; return yes }
 }
 
-// opaque hands the packet to something that cannot be read, such as a queue, or rewrites it.
-func opaque() step { return decide(verdict{code: codeAccept}, verdict{code: codeDrop}) }
+// opaque hands the packet to something that cannot be read, such as a queue, or rewrites it. Where DNAT is possible, it may be that.
+func opaque(e *evaluation) truth {
+	e.divertIf(e.base.NAT && (e.base.Hook == Prerouting || e.base.Hook == Output))
+	return decide(verdict{code: codeAccept}, verdict{code: codeDrop})(e)
+}
+
+// divert takes the packet off its route, as a transparent proxy does.
+func divert(e *evaluation) truth {
+	e.divertIf(true)
+	return opaque(e)
+}
+
+// divertIf records that the packet's destination is unknown after this rule.
+func (e *evaluation) divertIf(destinationUnknown bool) {
+	if destinationUnknown && e.Diverted == nil {
+		e.Diverted = &e.rule
+	}
+}
 
 // byChance matches some packets and not others.
 func byChance(e *evaluation) truth { e.rule.Random = true; return unknown }
@@ -34,22 +50,34 @@ func (e *evaluation) clamp(mss int) truth {
 	return yes
 }
 
-// dnat keeps the address or the port if it is empty.
-func (e *evaluation) dnat(address, port []byte) truth {
-	a, _ := netip.AddrFromSlice(address)
-	number := cmp.Or(uint16(nft.Attrs(port).Number()), e.Packet.DstPort)
-	e.Targets, e.translated = append(e.Targets, netip.AddrPortFrom(cmp.Or(a, e.Packet.Dst), number)), true
+// natRange is the new destination of DNAT. The packet keeps its address or its port if that is empty.
+type natRange struct {
+	address, port []byte
+	inexact       bool // the kernel chooses from a range, or a value is unknown
+}
+
+func (e *evaluation) dnat(to natRange) truth {
+	a, _ := netip.AddrFromSlice(to.address)
+	martian := a.IsLoopback() && e.base.Hook != Output // the sysctl route_localnet decides
+	e.divertIf(to.inexact || martian)
+	number := cmp.Or(uint16(nft.Attrs(to.port).Number()), e.Packet.DstPort)
+	e.Targets = append(e.Targets, netip.AddrPortFrom(cmp.Or(a, e.Packet.Dst), number))
+	e.translated, e.rewrites = true, true
 	return decide(verdict{code: codeAccept})(e)
 }
 
-func (e *evaluation) redirect(port []byte) truth {
+// redirect is DNAT to this namespace. A packet that arrives gets an address of its device, which a Ruleset does not know. If the
+// packet is for this namespace anyway, its own destination stands in for that.
+func (e *evaluation) redirect(to natRange) truth {
 	switch {
 	case e.base.Hook != Output:
-		return e.dnat(nil, port)
+		to.address, to.inexact = nil, to.inexact || !e.Packet.ToLocal
 	case e.Packet.Dst.Is4():
-		return e.dnat([]byte{127, 0, 0, 1}, port)
+		to.address = []byte{127, 0, 0, 1}
+	default:
+		to.address = netip.IPv6Loopback().AsSlice()
 	}
-	return e.dnat(netip.IPv6Loopback().AsSlice(), port)
+	return e.dnat(to)
 }
 
 func snat(flags uint32) step {

@@ -1,6 +1,7 @@
 package firewall
 
 import (
+	"bytes"
 	"encoding/binary"
 	"net/netip"
 
@@ -130,27 +131,32 @@ func (i info) conntrack(e *evaluation) truth {
 }
 
 // natRange reads struct nf_nat_range, or the shorter nf_nat_ipv4_multi_range_compat.
-func (i info) natRange(addressLen int) (flags uint32, address, port []byte) {
-	flags, address, port = i.u32(0), i.bytes(4, addressLen), i.bytes(36, 2)
+func (i info) natRange(addressLen int) (flags uint32, to natRange) {
+	flagsAt, firstAt, lastAt, portsAt := 0, 4, 20, 36
 	if len(i) < 40 {
-		flags, address, port = i.u32(4), i.bytes(8, 4), i.bytes(16, 2)
+		flagsAt, firstAt, lastAt, portsAt = 4, 8, 12, 16
 	}
-	if flags&unix.NF_NAT_RANGE_MAP_IPS == 0 {
-		address = nil
+	flags = i.u32(flagsAt)
+	to = natRange{port: i.bytes(portsAt, 2), inexact: i.u16(portsAt) != i.u16(portsAt+2)}
+	if flags&unix.NF_NAT_RANGE_MAP_IPS != 0 {
+		to.address = i.bytes(firstAt, addressLen)
+		to.inexact = to.inexact || !bytes.Equal(to.address, i.bytes(lastAt, addressLen))
 	}
-	return flags, address, port
+	return flags, to
 }
 
 // target returns the step for a target of iptables.
 func target(name string, i info) step {
 	return func(e *evaluation) truth {
-		switch flags, address, port := i.natRange(e.Packet.Dst.BitLen() / 8); name {
+		switch flags, to := i.natRange(e.Packet.Dst.BitLen() / 8); name {
 		case "REJECT":
 			return decide(verdict{code: codeDrop})(e)
 		case "DNAT":
-			return e.dnat(address, port)
+			return e.dnat(to)
 		case "REDIRECT":
-			return e.redirect(port)
+			return e.redirect(to)
+		case "TPROXY":
+			return divert(e)
 		case "MASQUERADE":
 			return masquerade(flags)(e)
 		case "SNAT":
@@ -168,7 +174,7 @@ func target(name string, i info) step {
 			return setZone(e)
 		case "LOG", "NFLOG", "TRACE", "AUDIT", "CHECKSUM", "CLASSIFY", "DSCP", "TOS", "SET", "TEE", "SECMARK", "CONNSECMARK":
 		default:
-			return opaque()(e)
+			return opaque(e)
 		}
 		return yes
 	}

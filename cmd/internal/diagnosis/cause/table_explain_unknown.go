@@ -20,6 +20,7 @@ const (
 	StepReplyUnseen       ID = "not_followed.reply.unseen"
 	StepByGateway         ID = "not_followed.gateway"
 	StepTranslated        ID = "not_followed.nat"
+	StepDivertedByRule    ID = "not_followed.diverted"
 	StepFlooded           ID = "not_followed.flooded"
 	StepNoOwner           ID = "not_followed.owner"
 	StepNoBlock           ID = "not_followed.block"
@@ -161,6 +162,13 @@ var _ = register([]Entry{
 		StepCheck: "nat",
 		Decision:  "its own rules translate the destination to {destination}",
 		Reason:    "[rule:{rule} does that, and ]a prediction does not follow it there",
+	},
+	{
+		ID:        StepDivertedByRule,
+		StepCheck: "nat",
+		Decision:  "its firewall may send it to another destination, such as a proxy",
+		Reason:    "a prediction cannot tell where it goes after {rule}",
+		Fix:       "see `{enter}{list}`",
 	},
 	{
 		ID:        StepFlooded,

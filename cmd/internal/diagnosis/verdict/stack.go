@@ -26,6 +26,10 @@ func Filtered(h firewall.Handshake, opaque []string, command func(string) string
 	for _, what := range opaque {
 		steps = append(steps, Unknown(cause.StepNotFollowed, cause.Args{"what": what}))
 	}
+	if rule := h.Request.Diverted; rule != nil {
+		args := cause.Args{"rule": rule.String(), "enter": command(""), "list": rule.List()}
+		return append(steps, Unknown(cause.StepDivertedByRule, args))
+	}
 	for i, r := range []firewall.Result{h.Request, h.Reply} {
 		if !r.Dropped && !r.Unsure {
 			continue

@@ -60,6 +60,10 @@ func (w *walk) inRoutes(steps ...*overlaydv1.Step) { w.here("routes of this host
 // checkPassage adds the steps for all that can stop a packet on this host: network policy, routes, the firewall and routing rules.
 // It reports whether the packet gets through.
 func (w *walk) checkPassage(device string, p vtep.Packet, r *vtep.Passage) bool {
+	if r.Stack.Request.Diverted != nil { // the other checks need the destination
+		w.here("this host", verdict.Filtered(r.Stack.Handshake, nil, verdict.OnHost)...)
+		return false
+	}
 	toGatewayInterface := strings.HasPrefix(r.Way.Device, ruleset.DevicePrefix)
 	if toGatewayInterface && !r.Led.IsValid() && outside(w.to) {
 		w.inRoutes(w.intoNetwork(p, r.Way.Device)...)
