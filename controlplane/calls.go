@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"connectrpc.com/connect"
@@ -19,6 +20,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
 	"github.com/overlayd/overlayd/controlplane/wire"
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // Timeouts of requests to one node.
@@ -178,11 +180,30 @@ func diagnose(
 		for i := 0; req.Test && a.Err != nil && i < len(direct); i++ {
 			aboutNode := func(s *peerv1.Symptom) bool { return s.Peer == x.Name }
 			if r := direct[i].Value.GetReport(); r != nil && !slices.ContainsFunc(r.Symptoms, aboutNode) {
+				defer keepCalling(ctx, peers, x)()
 				return ask(direct[i].From, x.Id)
 			}
 		}
 		return a.Value, a.Err
 	})
+}
+
+// keepCalling calls a node until it answers, or until stop is called. A node whose firewall drops the calls reports a loss only if
+// that happens during its watch.
+func keepCalling(ctx context.Context, peers *peer.Client, x *statev1.Node) (stop func()) {
+	const pause = 500 * time.Millisecond
+	ctx, cancel := context.WithCancel(ctx)
+	var calling sync.WaitGroup
+	calling.Go(func() {
+		loop.Until(ctx, pause, func() bool {
+			_, err := peers.Version(ctx, x, peers.Node(x, peer.QuickTimeout))
+			return err == nil
+		})
+	})
+	return func() {
+		cancel()
+		calling.Wait()
+	}
 }
 
 func (n *Node) reports(

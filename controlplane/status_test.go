@@ -3,15 +3,19 @@ package controlplane
 import (
 	"context"
 	"errors"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
+	"github.com/overlayd/overlayd/controlplane/wire"
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
@@ -123,6 +127,48 @@ func TestDiagnose(t *testing.T) {
 		if got, nodes := ask(); len(got) != 1 || got[0].Check != "node_silent" || len(nodes) > 0 {
 			t.Errorf("it is gone, and it says %v, %q", got, nodes)
 		}
+	})
+}
+
+// A node counts its firewall's drops as a loss only while they go on. So a caller that it shuts out must keep trying.
+func TestDiagnoseKeepsCallingAClosedPort(t *testing.T) {
+	virtual(t, func(t *testing.T, s *site) {
+		var closed atomic.Pointer[string]
+		var lastTry atomic.Pointer[time.Time]
+		m, target := s.host(), s.host()
+		s.control = &wire.Network{Listen: s.streams.Listen, Dial: func(ctx context.Context, address string) (net.Conn, error) {
+			if at := closed.Load(); at == nil || *at != address {
+				return s.streams.Dial(ctx, address)
+			}
+			lastTry.Store(new(time.Now()))
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}}
+		caller, token := s.host(), m.init("m").Worker
+		target.join("target", token, m)
+		caller.join("caller", token, m)
+		m.SetReporter(func(context.Context, bool) *peerv1.DiagnoseResponse {
+			return &peerv1.DiagnoseResponse{Report: new(peerv1.Report)}
+		})
+		target.SetExaminer(func(ctx context.Context, _ bool) []*overlaydv1.Finding {
+			loop.Sleep(ctx, WatchTime(ctx))
+			if age := time.Since(*lastTry.Load()); age > 2500*time.Millisecond {
+				t.Errorf("the last attempt to connect was %v before the end of the watch", age)
+			}
+			return nil
+		})
+		caller.until("the other nodes", func() error {
+			if len(caller.Tables().Nodes()) < 3 {
+				return errors.New("they are not known yet")
+			}
+			return nil
+		})
+		closed.Store(new(target.control()))
+		if _, nodes, err := caller.WatchedReports(t.Context(), 30*time.Second); err != nil || len(nodes) != 2 {
+			t.Errorf("%q have answered: %v", nodes, err)
+		}
+		closed.Store(nil)
+		time.Sleep(limit)
 	})
 }
 
