@@ -27,11 +27,15 @@ func (a *app) endpointCommand() *cobra.Command {
 func (a *app) endpointAddCommand() *cobra.Command {
 	req := &overlaydv1.AddEndpointRequest{}
 	cmd := &cobra.Command{
-		Use:   "add NETWORK --netns NAMESPACE",
+		Use:   "add NETWORK --netns NAMESPACE [--name NAME]",
 		Short: "Attach a container, or any network namespace of this host, to a network",
 		Long: `add creates an interface in a network namespace on this host and attaches it to
 a network. It configures the addresses, the MTU and, if the network has egress,
-a default route. The interface is ready when the command returns.
+a default route. It also sets lo up. The interface is ready when the command
+returns.
+
+Other containers find the endpoint by its --name or an --alias. The name of the
+namespace is not a DNS name.
 
 The namespace is a name that ip netns lists, or an absolute path such as
 /proc/4711/ns/net. If you give no addresses, overlayd chooses free ones.
@@ -48,7 +52,8 @@ overlayd drops packets whose source address does not belong to the container.
 IP; set it on every endpoint that may hold the address. --router lets a VPN
 gateway or router forward for the networks behind it. --allow-mac permits a
 macvlan or a virtual machine in the container; allow its IP address too.`,
-		Example: "  overlayctl endpoint add blue --netns web --publish 8080:80 --publish 192.0.2.1:53:53/udp",
+		Example: "  overlayctl endpoint add blue --netns web --name web\n" +
+			"  overlayctl endpoint add blue --netns dns --name dns --publish 192.0.2.1:53:53/udp",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if err := exactly("the name or ID of a network")(cmd, args); err != nil {
 				return err
@@ -69,7 +74,7 @@ macvlan or a virtual machine in the container; allow its IP address too.`,
 				}
 				return a.answer(res, "%s in %s is on %s: %s, MAC %s, MTU %d, endpoint %s.%s",
 					e.GetInterface(), e.GetNetns(), e.GetNetwork(), strings.Join(e.GetIps(), ", "),
-					e.GetMac(), e.GetMtu(), endpointName(e), chosenPorts(req.Publish, e))
+					e.GetMac(), e.GetMtu(), endpointName(e), chosenPorts(req.Publish, e)+a.label(namingHint(e), ""))
 			})
 		},
 	}
@@ -91,6 +96,16 @@ macvlan or a virtual machine in the container; allow its IP address too.`,
 	}
 	a.addOutput(cmd)
 	return cmd
+}
+
+// namingHint returns an extra output line for an endpoint that DNS does not know. The namespace's name cannot be the default: scripts
+// use the same one on several hosts, and policies select by name.
+func namingHint(e *overlaydv1.Endpoint) string {
+	if e.GetName() != "" || len(e.GetAliases()) > 0 {
+		return ""
+	}
+	return fmt.Sprintf("\nIt has no name, so other containers reach it only by its address. To name it, run\n"+
+		"  overlayctl endpoint rm %s %s\nand add it again with --name NAME.", e.GetNetwork(), e.GetId())
 }
 
 // notEmpty rejects flags with an empty value, typically from an unset shell variable. Otherwise a port would silently
@@ -245,7 +260,7 @@ func (a *app) listEndpoints(ctx context.Context, c *api.Client, network, node st
 	for _, n := range nodes.Nodes {
 		down[n.Id] = n.Status == api.NodeDown
 	}
-	t.none = "No endpoints: overlayctl endpoint add NETWORK --netns NAMESPACE attaches a container."
+	t.none = "No endpoints: overlayctl endpoint add NETWORK --netns NAMESPACE --name NAME attaches a container."
 	for e, err := range c.Endpoints(ctx, network, node) {
 		if err != nil {
 			return err

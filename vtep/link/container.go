@@ -43,6 +43,9 @@ func configure(index int, v Veth, up bool, out *Connected) error {
 	if out.Made {
 		_ = offload.SegmentTunnels(out.Interface) // few containers depend on it
 	}
+	if out.Made && !v.Router {
+		_ = SetUp("lo") // a container reaches its own addresses by it; the overlay does not depend on it
+	}
 	if v.Router {
 		r.fail(prepareGateway(l, v.ID, v.HostOnly))
 	}
