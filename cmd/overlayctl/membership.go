@@ -132,6 +132,9 @@ with 0.6.0 or earlier cannot join.`,
 					return fmt.Errorf("the daemon runs an older release that ignores --vxlan-port, and has created the cluster "+
 						"on port %d: run `overlayctl leave --destroy-cluster`, upgrade overlayd to 0.3.0 or later, and run init again", got)
 				}
+				if err := a.warn(res.GetWarnings()); err != nil {
+					return err
+				}
 				return a.answer(res, "%s is now the first manager of the cluster %s.%s\n\n%s",
 					res.GetNode().GetName(), res.ClusterId, p.note(res.Node), strings.TrimSuffix(joinText(res.GetTokens()), "\n"))
 			})

@@ -110,3 +110,12 @@ func ErrorText(err error) string {
 	}
 	return text
 }
+
+// WithHints appends likely causes to the message of an error of the API, which may be nil. Clients do not get the text of a wrapper.
+func WithHints(err error, hints ...string) error {
+	if err == nil || len(hints) == 0 {
+		return err
+	}
+	kind, field := api.Info(err)
+	return api.Errorf(kind, field, "%s; %s", strings.TrimPrefix(api.Message(err), field+": "), strings.Join(hints, "; "))
+}

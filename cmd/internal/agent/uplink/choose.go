@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/agent/advertise"
+	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/internal/kernel/route"
@@ -27,6 +28,7 @@ type Request struct {
 type Change struct {
 	Addresses []netip.Addr
 	Choice    controlplane.Choice
+	Warnings  []string // why the addresses will not work
 
 	t      *Tracker
 	record record
@@ -93,8 +95,9 @@ func (c *Change) choose(h *host, on advertise.Host, req Request, allowed route.A
 	allowedHost := confined{on, func() view { return within }}
 	c.Addresses, c.Choice, err = advertise.Candidates(allowedHost, req.Advertise, req.Remotes, req.Resolved...)
 	if err != nil {
-		return err
+		return withVRFHint(h, err)
 	}
+	c.Warnings = vrfWarnings(h, c.Addresses)
 	if keep {
 		c.record = *c.before
 		c.record.Stated, c.record.Missing = nil, nil
@@ -115,6 +118,29 @@ func (c *Change) choose(h *host, on advertise.Host, req Request, allowed route.A
 		})
 	}
 	return nil
+}
+
+// vrfAdvice ends the messages about a VRF. The daemon's sockets and route lookups are in the default VRF.
+const vrfAdvice = "overlayd cannot use an underlay inside a VRF: advertise an address outside it, or take the interface out of it"
+
+// vrfWarnings returns a warning for each of the addresses that is inside a VRF.
+func vrfWarnings(h *host, addresses []netip.Addr) (warnings []string) {
+	for _, a := range addresses {
+		d := h.holding(a)
+		if vrf := h.vrfOf(d); vrf != nil {
+			warnings = append(warnings, fmt.Sprintf("the address %v on %s is in the VRF %s, and %s", a, d.Name, vrf.Name, vrfAdvice))
+		}
+	}
+	return warnings
+}
+
+// withVRFHint adds to the error of a host that has found no address of its own that a VRF may hide its uplink.
+func withVRFHint(h *host, err error) error {
+	d := h.find(func(d *device) bool { return len(d.Addresses) > 0 && h.vrfOf(d) != nil })
+	if d == nil {
+		return err
+	}
+	return convert.WithHints(err, fmt.Sprintf("%s is in the VRF %s, and %s", d.Name, h.vrfOf(d).Name, vrfAdvice))
 }
 
 // checkAdvertised refuses an advertised address on an interface that the list does not allow.

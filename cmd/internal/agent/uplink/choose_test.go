@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/overlayd/overlayd/controlplane"
+	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/internal/kernel/route"
 )
 
@@ -71,6 +72,27 @@ func TestChoose(t *testing.T) {
 		_, scope := follow(h, change.record, nil, netip.Addr{})
 		if got := fmt.Sprint(change.Addresses, " ", strings.Join(scope.Devices(), " ")); got != c.want {
 			t.Errorf("%s: %s, want %s", name, got, c.want)
+		}
+	}
+}
+
+func TestChooseNamesAVRF(t *testing.T) {
+	const inVRF = "red vrf 203.0.113.9/32 noroute; eth1 device master=red 198.51.100.2/24 noroute;"
+	for name, c := range map[string]struct{ host, advertise, want string }{
+		"an interface in a VRF":     {public + inVRF, "198.51.100.2", "198.51.100.2 on eth1 is in the VRF red"},
+		"the VRF's own address":     {public + inVRF, "203.0.113.9", "203.0.113.9 on red is in the VRF red"},
+		"no route outside the VRF":  {inVRF, "", "is in the VRF red"},
+		"a VRF beside the underlay": {public + inVRF, "", ""},
+		"a port of a bridge":        {"br0 bridge; eth1 device master=br0 198.51.100.2/24", "198.51.100.2", ""},
+	} {
+		h, change := describedHost(c.host), &Change{t: new(Tracker)}
+		err := change.choose(h, addressed{h}, Request{Advertise: strings.Fields(c.advertise)}, route.Allowed{})
+		got := strings.Join(change.Warnings, "\n")
+		if err != nil {
+			got = api.Message(err)
+		}
+		if !strings.Contains(got, c.want) || c.want == "" && got != "" {
+			t.Errorf("%s: %q, want %q", name, got, c.want)
 		}
 	}
 }

@@ -268,10 +268,8 @@ func listed(h *host, a route.Allowed) *route.Scope {
 // withVRFs adds the VRF of each interface, because netfilter sees a packet leave by both. It also sorts the interfaces.
 func withVRFs(h *host, s *route.Scope) *route.Scope {
 	for _, name := range s.Devices() {
-		if d := h.named(name); d != nil {
-			if master := h.at(d.master); master != nil && master.Kind == "vrf" {
-				s.Interfaces = append(s.Interfaces, master.Name)
-			}
+		if vrf := h.vrfOf(h.named(name)); vrf != nil {
+			s.Interfaces = append(s.Interfaces, vrf.Name)
 		}
 	}
 	slices.Sort(s.Interfaces)

@@ -81,6 +81,14 @@ func (h *host) holding(a netip.Addr) *device {
 	return h.find(func(d *device) bool { return d.has(a) || a.IsLoopback() && d.Kind == kindLoopback })
 }
 
+// vrfOf returns the VRF that an interface is in, or that it is itself. It returns nil for the default VRF, and if d is nil.
+func (h *host) vrfOf(d *device) *device {
+	if d == nil {
+		return nil
+	}
+	return h.find(func(v *device) bool { return v.Kind == "vrf" && (v == d || v.index == d.master) })
+}
+
 // towards returns the interface and the route by which a datagram leaves, or nil. src may be the zero Addr.
 func (h *host) towards(src, dst netip.Addr) (*device, route.Key) {
 	index, to := h.match(src, dst)

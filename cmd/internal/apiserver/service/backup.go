@@ -27,11 +27,11 @@ func (s *Service) Restore(ctx context.Context, r io.Reader) (*overlaydv1.Restore
 			return nil, convert.APIError(err)
 		}
 		r = &backup
-		chosen, end, err := s.options(ctx, "", uplink.Request{Nodes: nodes})
+		chosen, p, err := s.options(ctx, "", uplink.Request{Nodes: nodes})
 		if err != nil {
 			return nil, err
 		}
-		defer end()
+		defer p.end(true)
 		o = chosen
 	}
 	plan, err := s.planRestore(ctx, r)

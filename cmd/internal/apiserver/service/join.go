@@ -36,33 +36,37 @@ func (s *Service) Join(ctx context.Context, req *overlaydv1.JoinRequest) (*overl
 	former, _ := s.cp.Self()
 	where := uplink.Request{Advertise: req.Advertise, Remotes: s.resolved(ctx, req.Remotes), Underlay: req.Underlay}
 	before := s.candidates(where)
-	err := s.enter(ctx, req, where)
+	warnings, err := s.enter(ctx, req, where)
 	if self, _ := s.cp.Self(); err != nil && self == "" && ctx.Err() == nil && !slices.Equal(before, s.candidates(where)) {
-		err = s.enter(ctx, req, where) // a VPN has come up meanwhile
+		warnings, err = s.enter(ctx, req, where) // a VPN has come up meanwhile
 	}
 	if err != nil {
-		return nil, err
+		return nil, convert.WithHints(err, warnings...)
 	}
 	isNew := former == "" // otherwise it is readmitted, with its endpoints
 	res, err := s.checkJoin(ctx, isNew, time.Duration(req.WaitMs)*time.Millisecond)
 	if failure := cmp.Or(ctx.Err(), err); failure != nil && isNew { // a caller that has given up reports a failure, too
-		return nil, s.leaveAgain(ctx, failure)
+		err = s.leaveAgain(ctx, failure)
 	}
-	return res, err
+	if err != nil {
+		return nil, convert.WithHints(err, warnings...)
+	}
+	res.Warnings = append(warnings, res.Warnings...)
+	return res, nil
 }
 
 // enter makes one attempt, with the addresses that the host has now.
-func (s *Service) enter(ctx context.Context, req *overlaydv1.JoinRequest, where uplink.Request) error {
-	o, end, err := s.options(ctx, req.Name, where)
+func (s *Service) enter(ctx context.Context, req *overlaydv1.JoinRequest, where uplink.Request) (warnings []string, err error) {
+	o, p, err := s.options(ctx, req.Name, where)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	defer end()
+	defer p.end(true)
 	_, err = s.cp.Join(ctx, req.Token, req.Remotes, o)
 	if errors.Is(err, controlplane.ErrMember) {
-		return api.Errorf(api.Refused, "", "%w, or `overlayctl cluster locate ADDRESS` if its managers have new addresses", err)
+		return nil, api.Errorf(api.Refused, "", "%w, or `overlayctl cluster locate ADDRESS` if its managers have new addresses", err)
 	}
-	return convert.APIError(err)
+	return p.warnings, convert.APIError(err)
 }
 
 // checkJoin tests whether a node that has just entered its cluster can work there. With wait, a missing path is an error.

@@ -46,21 +46,21 @@ func New(cp *controlplane.Node, a *agent.Agent, h advertise.Host, name string, l
 
 // Init creates a cluster.
 func (s *Service) Init(ctx context.Context, req *overlaydv1.InitRequest) (*overlaydv1.InitResponse, error) {
-	o, end, err := s.options(ctx, req.Name, uplink.Request{Advertise: req.Advertise, Underlay: req.Underlay})
+	o, p, err := s.options(ctx, req.Name, uplink.Request{Advertise: req.Advertise, Underlay: req.Underlay})
 	if err != nil {
 		return nil, err
 	}
-	defer end()
+	defer p.end(true)
 	o.VXLANPort, o.EncryptNetworks = uint16(req.VxlanPort), req.GetEncryptNetworks()
 	tokens, err := s.cp.Init(ctx, o)
 	if err != nil {
-		return nil, convert.APIError(err)
+		return nil, convert.WithHints(convert.APIError(err), p.warnings...)
 	}
 	id, self, err := s.joined(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return &overlaydv1.InitResponse{ClusterId: id, Node: self, Tokens: s.tokens(tokens, "")}, nil
+	return &overlaydv1.InitResponse{ClusterId: id, Node: self, Tokens: s.tokens(tokens, ""), Warnings: p.warnings}, nil
 }
 
 // joined waits until the VTEP follows the cluster that this node has just entered. It returns the cluster's ID and this node.
@@ -74,29 +74,29 @@ func (s *Service) joined(ctx context.Context) (cluster string, self *overlaydv1.
 	return cluster, s.show(n, controlplane.RaftStatus{}), convert.APIError(s.agent.CatchUp(ctx))
 }
 
-// options determines the name and addresses that this node advertises, and saves the allowed underlay. Call end when the node has
-// entered the cluster, or has failed to.
-func (s *Service) options(ctx context.Context, name string, req uplink.Request) (o controlplane.Options, end func(), err error) {
+// options determines the name and addresses that this node advertises, and saves the allowed underlay. Call p.end(true) when the node
+// has entered the cluster, or has failed to.
+func (s *Service) options(ctx context.Context, name string, req uplink.Request) (o controlplane.Options, p placement, err error) {
 	self, _ := s.cp.Self()
 	if self != "" && len(req.Underlay) > 0 {
-		return o, nil, api.Errorf(api.Refused, "underlay", "this host is in a cluster already: use `overlayctl node update --underlay`")
+		return o, p, api.Errorf(api.Refused, "underlay", "this host is in a cluster already: use `overlayctl node update --underlay`")
 	}
-	p, err := s.place(ctx, req)
+	p, err = s.place(ctx, req)
 	if err != nil {
-		return o, nil, err
+		return o, p, err
 	}
 	self, _ = s.cp.Self()
 	if self == "" { // a member keeps its underlay when it is readmitted
 		if err := p.begin(); err != nil {
 			p.end(false)
-			return o, nil, err
+			return o, p, err
 		}
 	}
 	o = controlplane.Options{Name: cmp.Or(name, s.name), Addresses: p.addresses, Choice: p.choice}
 	if host, able := s.host.(PortHost); able {
 		o.CheckVXLANPort = func(port uint16) error { return host.CheckPort(p.addresses, port) }
 	}
-	return o, func() { p.end(true) }, nil
+	return o, p, nil
 }
 
 // Leave takes this host out of its cluster.

@@ -34,6 +34,7 @@ type UplinkHost interface {
 type placement struct {
 	addresses []netip.Addr
 	choice    controlplane.Choice
+	warnings  []string // why the addresses will not work
 	begin     func() error
 	end       func(keep bool)
 }
@@ -80,7 +81,7 @@ func (s *Service) placeAddresses(req uplink.Request) (p placement, err error) {
 	if err != nil {
 		return p, err
 	}
-	return placement{c.Addresses, c.Choice, c.Begin, c.End}, nil
+	return placement{c.Addresses, c.Choice, c.Warnings, c.Begin, c.End}, nil
 }
 
 // candidates returns the addresses that the host's routes suggest for a request, or nil.

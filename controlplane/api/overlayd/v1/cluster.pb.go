@@ -229,6 +229,7 @@ type InitResponse struct {
 	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	Node          *Node                  `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"` // the local node
 	Tokens        *JoinTokens            `protobuf:"bytes,3,opt,name=tokens,proto3" json:"tokens,omitempty"`
+	Warnings      []string               `protobuf:"bytes,4,rep,name=warnings,proto3" json:"warnings,omitempty"` // non-fatal problems, such as an address inside a VRF
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -280,6 +281,13 @@ func (x *InitResponse) GetNode() *Node {
 func (x *InitResponse) GetTokens() *JoinTokens {
 	if x != nil {
 		return x.Tokens
+	}
+	return nil
+}
+
+func (x *InitResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -3811,12 +3819,13 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"vxlan_port\x18\x03 \x01(\rR\tvxlanPort\x12\x1a\n" +
 	"\bunderlay\x18\x04 \x03(\tR\bunderlay\x12.\n" +
 	"\x10encrypt_networks\x18\x05 \x01(\bH\x00R\x0fencryptNetworks\x88\x01\x01B\x13\n" +
-	"\x11_encrypt_networks\"\x85\x01\n" +
+	"\x11_encrypt_networks\"\xa1\x01\n" +
 	"\fInitResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12%\n" +
 	"\x04node\x18\x02 \x01(\v2\x11.overlayd.v1.NodeR\x04node\x12/\n" +
-	"\x06tokens\x18\x03 \x01(\v2\x17.overlayd.v1.JoinTokensR\x06tokens\"X\n" +
+	"\x06tokens\x18\x03 \x01(\v2\x17.overlayd.v1.JoinTokensR\x06tokens\x12\x1a\n" +
+	"\bwarnings\x18\x04 \x03(\tR\bwarnings\"X\n" +
 	"\n" +
 	"JoinTokens\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x18\n" +
