@@ -111,6 +111,12 @@ func TestGatewayPolicy(t *testing.T) {
 	g.shows("explain job "+deniedPeer+":80", `egress of job on docker_gwbridge is isolated by policy jobs.*to: \["`+deniedPeer+`/32"\]`)
 	g.shows("explain job "+allowedPeer+":80", "egress of job on docker_gwbridge is allowed.*by policy jobs")
 
+	t.Log("a name server that the policy denies")
+	g.serve("asker", "--label kind=job --dns "+deniedPeer)
+	g.shows("explain asker api.example.com:80", "its name server 127.0.0.11 .*SERVER:53/udp")
+	g.shows("explain asker 127.0.0.11:53/udp", "UNKNOWN: its own rules translate the destination")
+	g.Sh("docker rm --force asker")
+
 	t.Log("the container takes another address")
 	g.Sh(`docker exec job sh -ec '%s; ! ping -c 1 -W 1 -I $spare %s'`, addSpare, deniedPeer)
 

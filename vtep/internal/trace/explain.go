@@ -95,8 +95,13 @@ func (h *Host) routeInContainer(d *Departure, n Network, ns *link.Namespace, p F
 		from = netip.Addr{}
 	}
 	d.Way, d.NoWay = ns.WayTo(from, p.Dst)
-	if d.NoWay != nil || d.Way.Here {
+	if d.NoWay != nil {
 		return false, nil
+	}
+	if d.Way.Here { // DNAT applies to it too
+		local := p.between("", "lo")
+		local.Src, local.ToLocal = cmp.Or(p.Src, p.Dst), true
+		return false, ns.Do(func() error { d.Stack = readStack(local); return nil })
 	}
 	p.Src = cmp.Or(p.Src, d.Way.Src)
 	if !p.Src.IsValid() {

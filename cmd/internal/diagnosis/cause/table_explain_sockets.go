@@ -128,8 +128,10 @@ var _ = register([]Entry{
 	},
 	{
 		ID:     StepNameServerFails,
-		Reason: "its name server {server} [code:answers {code}][!code:does not answer that query, although nothing was found to stop one]",
-		Fix:    "check the name; if it is right, see the log of that server, and whether it reaches its upstream servers",
+		Reason: "its name server {server} [code:answers {code}][!code:does not answer that query]",
+		Fix: "check the name; if it is right, see the log of that server, and whether it reaches its upstream servers" +
+			"[docker:. Docker asks those of --dns, and before Docker 28 also the host's, from inside the container, where policies " +
+			"apply: run `overlayctl explain CONTAINER SERVER:53/udp`]",
 	},
 	{
 		ID:        StepNoDNSAnswer,

@@ -69,6 +69,9 @@ func (x *Explainer) byName(
 	}
 	known, containers := x.meaning(ctx, client, req.To)
 	choice, step := lookup.Choose(req.To, known)
+	if choice == resolver.FollowQuery && lookup.ByDocker() { // it waits for a server that only Docker knows
+		choice, step = resolver.Fail, lookup.Unanswered(req.To)
+	}
 	if choice == resolver.UseKnown && step == nil {
 		step = resolver.Shared(req.To, containers)
 	}

@@ -238,6 +238,8 @@ func (w *walk) keep(host Host, d *vtep.Departure, p vtep.Packet) {
 	w.unchecked = append(w.unchecked, "its loopback device")
 	if !convert.Overlap(w.to.Ips, w.from.Ips) && w.to.Network == w.from.Network {
 		w.here(w.container(w.from), duplicate(d, p.Dst))
+	} else if len(d.Stack.Request.Targets) > 0 {
+		w.here(w.container(w.from), translated(d.Stack.Request, d.Stack.DNAT))
 	} else if host.Deliver(&a, network, id, p.Bytes(0)) == nil && !a.Listens {
 		w.here(w.container(w.from), verdict.Unheard("the container", a.Stack.Request.Packet, a.Stack.Listeners))
 	}

@@ -64,9 +64,9 @@ func (l Lookup) Choose(name string, k Known) (Choice, *overlaydv1.Step) {
 	return FollowQuery, verdict.Warns(cause.StepNoDNSAnswer, args)
 }
 
-// Unanswered returns the last step after FollowQuery, if nothing has stopped that query.
+// Unanswered returns the last step for a silent name server, if nothing is known to stop the query.
 func (l Lookup) Unanswered(name string) *overlaydv1.Step {
-	return verdict.Drops(cause.StepNameServerFails, cause.Args{"name": name, "server": l.Server})
+	return verdict.Drops(cause.StepNameServerFails, cause.Args{"name": name, "server": l.Server, "docker": l.ByDocker()})
 }
 
 // IsDocker reports whether an address is that of Docker's name server in each container.

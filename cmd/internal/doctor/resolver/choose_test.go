@@ -51,6 +51,15 @@ func TestSilentServerIsNotSaidToLackNames(t *testing.T) {
 	}
 }
 
+func TestSilentDockerServerPointsUpstream(t *testing.T) {
+	for server, want := range map[string]bool{"127.0.0.11": true, "192.0.2.53": false} {
+		fix := Lookup{Server: netip.MustParseAddr(server)}.Unanswered("example.com").GetRemedy()
+		if strings.Contains(fix, "SERVER:53/udp") != want {
+			t.Errorf("%s: %s", server, fix)
+		}
+	}
+}
+
 func TestShared(t *testing.T) {
 	for containers, want := range map[string]bool{
 		"": false, "db": false, "shop-db-1 shop-db-12": false, "web.1.abc web.2.xyz": false, "shop-db-1 blog-db-1": true,
