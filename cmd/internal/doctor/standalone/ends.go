@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -22,7 +21,6 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/resolver"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/trace"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/internal/bandwidth"
 	"github.com/overlayd/overlayd/internal/kernel/nsfile"
 	"github.com/overlayd/overlayd/internal/text/printable"
 	"github.com/overlayd/overlayd/vtep/link"
@@ -271,25 +269,13 @@ func (h *host) at(path, kind, name string) (*end, error) {
 			return endOf(n), nil
 		}
 	}
-	e := &end{Place: trace.Place{Name: kind + " " + name, Path: path}, name: name}
-	return e, ns.Do(func() error {
-		devices, err := net.Interfaces()
-		if err != nil {
-			return err
-		}
-		// Tunnel modules add devices such as sit0 to each namespace. Those are down, and cannot broadcast.
-		e.bare = !slices.ContainsFunc(devices, func(d net.Interface) bool {
-			leadsNowhere := d.Flags&net.FlagLoopback != 0 || bandwidth.LabelOf(d.Name) != ""
-			return !leadsNowhere && d.Flags&(net.FlagUp|net.FlagBroadcast) != 0
-		})
-		all, err := net.InterfaceAddrs()
-		for _, a := range all {
-			if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().IsGlobalUnicast() {
-				e.addresses = append(e.addresses, p)
-			}
-		}
-		return err
-	})
+	n := scan.Read(nsfile.File{Path: path, Inode: nsfile.Inode(path)}, name)
+	if n == nil {
+		return nil, fmt.Errorf("cannot enter the network namespace %s: run explain as root", printable.Quote(path))
+	}
+	e := endOf(n)
+	e.Name = kind + " " + name
+	return e, nil
 }
 
 // sendFrom restricts a client to one of its addresses, if text is that.
