@@ -25,6 +25,7 @@ const (
 	HarmsSubnet                   // that to Cause.Subnet
 	HarmsDevice                   // that which the host routes by Cause.Device
 	HarmsSwarm                    // that to the containers on other nodes of a Swarm
+	HarmsPings                    // only pings, because the kernel has dropped nothing else
 	HarmsRouted                   // any that the host routes
 )
 

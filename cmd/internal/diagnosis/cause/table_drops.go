@@ -353,6 +353,7 @@ var _ = register([]Entry{
 	},
 	{
 		ID:       TTLExceededPing,
+		Harm:     HarmsPings,
 		Severity: risk,
 		Fix: "unless mtr is running, look for a routing loop with `traceroute {destination}`, " +
 			"and for a sender or a firewall rule that sets a small TTL",

@@ -109,7 +109,7 @@ func accountsFor(c, f *overlaydv1.Finding) bool {
 	sameEnds := slices.ContainsFunc(addresses(c), func(a netip.Addr) bool { return slices.Contains(own, a) })
 	located := precisionOf(f) != noPlace
 	switch {
-	case cause.Of(f).ID.Is(cause.Lookups):
+	case cause.Of(f).ID.Is(cause.Lookups), cause.Of(c).ID.Harm() == cause.HarmsPings:
 		return false
 	case IsAboutAttempts(c) && precisionOf(f) == otherHost && precisionOf(c) == exactPlace: // c may have seen who refuses them
 		return sameEnds && observerOf(c) != observerOf(f) && cause.Of(c).LastStep().Is(cause.StepPortClosed)

@@ -138,6 +138,8 @@ func (x failure) isSubjectOf(f *overlaydv1.Finding) bool {
 		return cutsOff(x.host, found, server)
 	case cause.HarmsSwarm:
 		return verdict.Is(x.end(), cause.NeighborFailed) && inCluster(x.host, server)
+	case cause.HarmsPings:
+		return x.Protocol == facts.ICMP
 	case cause.HarmsRouted:
 		return mayEndThere
 	}

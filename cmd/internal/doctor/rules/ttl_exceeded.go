@@ -1,6 +1,8 @@
 package rules
 
 import (
+	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -23,7 +25,7 @@ func ttlExceeded(c *scene) {
 		icmpTraceroute := d.Port == 0 && d.Last.Sub(d.First) < 1500*time.Millisecond
 		bounces := d.Route == d.Ingress
 		routeChanged := d.Way != nil && d.Way.Device != d.Route
-		if (udpTraceroute || icmpTraceroute) && !bounces || routeChanged {
+		if (udpTraceroute || icmpTraceroute || c.othersArrive(d)) && !bounces || routeChanged {
 			return 0
 		}
 		return d.Route
@@ -36,7 +38,7 @@ func ttlExceeded(c *scene) {
 		switch {
 		case d.Route == d.Ingress:
 			id = cause.TTLExceededLoop
-		case d.Port == 0:
+		case !slices.ContainsFunc(b, func(d *facts.KernelDrop) bool { return d.Port != 0 }):
 			id = cause.TTLExceededPing
 		}
 		c.add(c.weigh(b, false), id.With(a), b)
@@ -44,4 +46,14 @@ func ttlExceeded(c *scene) {
 	if r := c.untraced("IpInHdrErrors", "Ip6InHdrErrors"); r.Live.Count >= 3 {
 		c.add(api.WeightRisk, cause.TTLExceededCounted.With(args{"amount": c.amount(r, "packet")}), nil)
 	}
+}
+
+// othersArrive reports whether other packets between the ends of a dropped one reach the server. Its TTL was then the sender's choice,
+// as for a traceroute by TCP.
+func (c *scene) othersArrive(d *facts.KernelDrop) bool {
+	return c.Watch != nil && slices.ContainsFunc(c.Watch.Attempts, func(a *facts.Attempts) bool {
+		sameEnds := a.Client == d.Source && a.Server == netip.AddrPortFrom(d.Destination, d.Port)
+		testArrives := a.Trace != nil && (a.Trace.Answered || a.Trace.Arrived)
+		return sameEnds && (testArrives || a.Outcomes[facts.Answered]+a.Outcomes[facts.Refused] > 0)
+	})
 }
