@@ -51,6 +51,8 @@ func (h *engineHost) run(name, flags, script string) {
 	h.Sh("%s run --detach --name %s %s %s /bin/busybox sh -c '%s'", h.engine, name, flags, h.image, script)
 }
 
+const anyCause = "any cause"
+
 // reports waits until doctor exits with a code, and has a finding with a cause and some words. "" stands for no finding at all.
 func (h *engineHost) reports(flags string, code int, cause string, words ...string) {
 	h.t.Helper()
@@ -65,7 +67,7 @@ func (h *engineHost) reports(flags string, code int, cause string, words ...stri
 		}
 		matches := func(f finding) bool {
 			lacks := func(word string) bool { return !strings.Contains(f.Problem+f.Remedy, word) }
-			return f.Cause == cause && !slices.ContainsFunc(words, lacks)
+			return (f.Cause == cause || cause == anyCause) && !slices.ContainsFunc(words, lacks)
 		}
 		if slices.ContainsFunc(report.Findings, matches) || cause == "" && len(report.Findings) == 0 {
 			return nil
@@ -113,6 +115,8 @@ func TestDoctorReadsDocker(t *testing.T) {
 	h.run("app", "--network shop", again("busybox nslookup -type=a postgres"))
 	h.reports("", 0, "lookups.stopped", "the container db does not run", "docker logs db")
 	h.refuses("--container db", "does not run")
+	h.run("web", "--network shop", again("busybox nslookup -type=a example.com"))
+	h.reports("--watch 6s --container web", 1, anyCause, rig.Gateway) // older engines forward from the container
 }
 
 //test:docker

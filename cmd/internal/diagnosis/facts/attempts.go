@@ -104,6 +104,8 @@ type Attempts struct {
 	Name      string `json:",omitempty"` // the name that was looked up, or that stands for Server
 	Process   string `json:",omitempty"` // of the client, if it is known
 	Outcomes  map[Outcome]int
+	// Upstreams are the servers behind Docker's name server, if that fails and lists them.
+	Upstreams []netip.Addr `json:",omitempty"`
 
 	Test     bool   `json:",omitempty"` // doctor has made them itself
 	Replaced bool   `json:",omitempty"` // the client has got through by another address or name server

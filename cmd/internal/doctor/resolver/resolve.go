@@ -49,6 +49,22 @@ func ListProcesses() Processes {
 	return all
 }
 
+// Upstreams returns the servers to which Docker's name server forwards. Docker 26 and later list them in a comment of resolv.conf.
+func (c Client) Upstreams() []netip.Addr { return parseUpstreams(c.file("resolv.conf")) }
+
+// parseUpstreams reads a line such as "# ExtServers: [host(192.0.2.53) 192.0.2.54]".
+func parseUpstreams(text string) (all []netip.Addr) {
+	_, rest, _ := strings.Cut(text, "# ExtServers:")
+	line, _, _ := strings.Cut(rest, "\n")
+	for word := range strings.FieldsFuncSeq(line, func(r rune) bool { return strings.ContainsRune("[]() ", r) }) {
+		a, err := netip.ParseAddr(word)
+		if err == nil && len(all) < maxServers {
+			all = append(all, a.WithZone(""))
+		}
+	}
+	return all
+}
+
 // file returns the text of a file in /etc as the programs in the namespace see it.
 func (c Client) file(name string) string {
 	for _, path := range c.rootDirs() {

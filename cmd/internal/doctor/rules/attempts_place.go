@@ -183,10 +183,10 @@ func (x failure) route() string {
 	return describeRoute(&x.host.Host, x.host.Matches[x.Server.Addr()])
 }
 
-// failingUpstreams lists the host's name servers that have failed overlayd's forwarder, if the lookups go through that.
+// failingUpstreams lists the name servers that have failed the forwarder of overlayd or of Docker, if the lookups go through one.
 func (x failure) failingUpstreams() string {
 	if x.host.Daemon == nil || !vtep.IsResolver(x.Server.Addr()) {
-		return ""
+		return list(x.Upstreams)
 	}
 	var failing []netip.Addr
 	for _, r := range x.host.Daemon.Resolvers {

@@ -276,8 +276,12 @@ func (w *Watcher) Result(evidence *facts.Evidence, own func(namespace uint64) bo
 		n := t.namespace
 		result.Sampled = result.Sampled || n.Role == facts.Container && (t.sampled || t.ledger.overfull)
 		l.addLedger(n, t.ledger, func() []string { return searchDomains(t, processes) })
+		upstreams := sync.OnceValue(func() []netip.Addr { return resolver.Client{Path: n.Path, Processes: processes()}.Upstreams() })
 		for _, a := range l.all[n.Inode] {
 			a.Test = a.Name == "."
+			if resolver.IsDocker(a.Server.Addr()) && a.Outcomes[facts.ServerFailure] > 0 {
+				a.Upstreams = upstreams()
+			}
 		}
 		if !t.tested { // those queries are the test packets of another doctor, or of explain
 			l.all[n.Inode] = slices.DeleteFunc(l.all[n.Inode], func(a *facts.Attempts) bool { return a.Test })
