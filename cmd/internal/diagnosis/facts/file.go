@@ -12,7 +12,7 @@ import (
 // Format is the version of the file format. New fields do not change it, because readers ignore them.
 const Format = 1
 
-// MaxFile is the largest file that Load reads, in bytes. A host with 250 containers takes less than 1 MB.
+// MaxFile is the largest file that Load reads, in bytes. A host with 250 containers takes less than 2 MB.
 const MaxFile = 48 << 20
 
 // Save returns the snapshot as JSON.
