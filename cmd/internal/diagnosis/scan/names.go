@@ -77,9 +77,9 @@ func Name(all facts.Containers, inner []*facts.Namespace) {
 	nameOverlays(networks, inner)
 }
 
-// NameStarted applies the names of the engines to containers that Starts has found. Those that have stopped again have no MAC address
+// nameStarted applies the names of the engines to containers that Starts has found. Those that have stopped again have no MAC address
 // for their engine, so their host name counts if it is unique.
-func NameStarted(all facts.Containers, started []*facts.Namespace) {
+func nameStarted(all facts.Containers, started []*facts.Namespace) {
 	byHostname := map[string][]string{}
 	for _, c := range all {
 		if c.Joins == "" && !c.Infra {

@@ -19,6 +19,7 @@ type Starts struct {
 	known    map[uint64]*facts.Namespace // by inode
 	bridging []nsfile.File               // the host's namespace, and those of its networks
 	settling []*starting
+	found    []*starting // the containers that Name names
 }
 
 // starting is a namespace that has just been mounted.
@@ -26,7 +27,7 @@ type starting struct {
 	file      nsfile.File
 	since     time.Time
 	container *facts.Namespace // nil = it is not attached to this host yet
-	named     bool
+	hostname  string           // "" = it has shown no process yet
 }
 
 // FollowStarts notes which namespaces exist. Call it before a scan, so that no container starts unseen between the two.
@@ -39,20 +40,20 @@ func FollowStarts() *Starts {
 	return s
 }
 
-// Know adds the result of that scan. It returns the containers that the scan may have met before their first process, because an engine
-// runs containers here and does not list them. Poll gives those their host names.
-func (s *Starts) Know(all []*facts.Namespace, listed facts.Containers) (unnamed []*facts.Namespace) {
+// Know adds the result of that scan. If an engine runs containers here and does not list one, the scan may have met that one before its
+// first process. It then gets its name like a new one.
+func (s *Starts) Know(all []*facts.Namespace, listed facts.Containers) {
 	for _, n := range all {
 		s.known[n.Inode] = n
 		file := nsfile.File{Path: n.Path, Inode: n.Inode}
 		if n.Role == facts.Container && !n.Managed && len(listed) > 0 && listed.Named(n.Name) == nil && !hasChosenName(file) {
-			unnamed, s.settling = append(unnamed, n), append(s.settling, &starting{file: file, since: time.Now(), container: n})
+			x := &starting{file: file, since: time.Now(), container: n}
+			s.settling, s.found = append(s.settling, x), append(s.found, x)
 		}
 		if n.Role == facts.Network || n.Role == facts.Overlay {
 			s.bridging = append(s.bridging, nsfile.File{Path: n.Path})
 		}
 	}
-	return unnamed
 }
 
 // isKnown allows for the kernel, which gives the inode of a namespace that has ended to the next one.
@@ -61,7 +62,7 @@ func (s *Starts) isKnown(file nsfile.File) bool {
 	return n != nil && Exists(n)
 }
 
-// Poll returns the containers that have got their first address since the last call. Later calls give them their host names.
+// Poll returns the containers that have got their first address since the last call. Later calls read their host names.
 func (s *Starts) Poll(now time.Time) (started []*facts.Namespace) {
 	mounted := map[nsfile.File]bool{}
 	for file := range nsfile.Mounted() {
@@ -73,7 +74,7 @@ func (s *Starts) Poll(now time.Time) (started []*facts.Namespace) {
 	s.mounted = mounted
 	s.settling = slices.DeleteFunc(s.settling, func(x *starting) bool {
 		isSecondMount := x.container == nil && s.isKnown(x.file)
-		return x.named || isSecondMount || !mounted[x.file] || now.Sub(x.since) > settleTime
+		return x.hostname != "" || isSecondMount || !mounted[x.file] || now.Sub(x.since) > settleTime
 	})
 	for _, x := range s.settling {
 		if x.container != nil || s.isKnown(x.file) || !isAttached(x.file, s.bridging, "veth", "macvlan", "ipvlan") {
@@ -84,10 +85,11 @@ func (s *Starts) Poll(now time.Time) (started []*facts.Namespace) {
 			continue
 		}
 		n.Changing, s.known[n.Inode] = true, n
-		x.container, started = n, append(started, n)
+		x.container = n
+		started, s.found = append(started, n), append(s.found, x)
 	}
 	if len(started) == 0 { // the caller is in a hurry to watch those
-		s.name()
+		s.readHostnames()
 	}
 	return started
 }
@@ -97,8 +99,8 @@ func isReady(n *facts.Namespace) bool {
 	return len(n.Addresses()) > 0 && !slices.ContainsFunc(n.Links, func(l facts.Link) bool { return l.Kind == "bridge" })
 }
 
-// name looks for the first process of each container. The runtime's helpers enter the namespace too, with the host's own name.
-func (s *Starts) name() {
+// readHostnames looks for the first process of each container. The runtime's helpers enter the namespace too, with the host's own name.
+func (s *Starts) readHostnames() {
 	unnamed := map[uint64]*starting{}
 	for _, x := range s.settling {
 		if x.container != nil {
@@ -115,8 +117,22 @@ func (s *Starts) name() {
 			continue
 		}
 		if name := hostnameOf(process.PID); name != "" && name != own {
-			x.file.PID = process.PID
-			x.container.Name, x.named = containerName(x.file, name), true
+			x.file.PID, x.hostname = process.PID, name
 		}
 	}
+}
+
+// Name names the containers that have been found, except the one with the inode keep. Nothing else may use them meanwhile.
+func (s *Starts) Name(listed facts.Containers, keep uint64) {
+	var all []*facts.Namespace
+	for _, x := range s.found {
+		if x.file.Inode == keep {
+			continue
+		}
+		if x.hostname != "" {
+			x.container.Name = containerName(x.file, x.hostname)
+		}
+		all = append(all, x.container)
+	}
+	nameStarted(listed, all)
 }

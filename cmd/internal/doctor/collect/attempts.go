@@ -21,15 +21,15 @@ type attempts struct {
 	snapshot   *facts.Snapshot
 	containers []*facts.Namespace
 	unattached []*facts.Namespace // the containers that the snapshot lacks
-	unnamed    []*facts.Namespace // those that their engine did not list when the watch began
-	focus      *facts.Focus       // nil = all containers count
-	watcher    *watch.Watcher     // nil = it could not start
+	starts     *scan.Starts
+	focus      *facts.Focus   // nil = all containers count
+	watcher    *watch.Watcher // nil = it could not start
 	closing    sync.WaitGroup
 }
 
 // beginAttempts starts to watch. It fails only if Options.Container is set, and that container cannot be watched.
 func beginAttempts(o Options, s *facts.Snapshot, starts *scan.Starts) (*attempts, error) {
-	c := &attempts{options: o, snapshot: s}
+	c := &attempts{options: o, snapshot: s, starts: starts}
 	if o.Monitor == nil && os.Geteuid() != 0 { // the daemon may have the capabilities without root
 		if o.Container != "" {
 			return nil, errors.New("without overlayd, --container enters the container and captures packets: run it as root")
@@ -61,7 +61,7 @@ func beginAttempts(o Options, s *facts.Snapshot, starts *scan.Starts) (*attempts
 		cfg.Host, cfg.Uplinks = &s.Host, outerDevices(&s.Host)
 	}
 	cfg.Containers = c.containers
-	c.unnamed = starts.Know(slices.Concat(s.Namespaces(), c.unattached), s.Containers)
+	starts.Know(slices.Concat(s.Namespaces(), c.unattached), s.Containers)
 	var err error
 	c.watcher, err = watch.Begin(cfg)
 	if err != nil && c.focus != nil {
@@ -139,8 +139,11 @@ func (c *attempts) addStarted(ctx context.Context) {
 	if len(started) > 0 || c.snapshot.Containers.First(hasExited) != nil {
 		readEngines(ctx, c.options, c.snapshot)
 	}
-	isFocus := func(n *facts.Namespace) bool { return c.focus != nil && n.Inode == c.focus.Namespace }
-	scan.NameStarted(c.snapshot.Containers, slices.Concat(slices.DeleteFunc(c.unnamed, isFocus), started))
+	var keep uint64 // the focus is known by its name already
+	if c.focus != nil {
+		keep = c.focus.Namespace
+	}
+	c.starts.Name(c.snapshot.Containers, keep)
 	c.unattached = append(c.unattached, started...)
 	for _, n := range started {
 		if c.focus != nil && n.Name == c.focus.Name {
