@@ -10,6 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
@@ -60,6 +63,24 @@ func (w *world) dropped(t *testing.T, i int, reason forward.DropReason, what str
 func (w *world) routeInside(t *testing.T) {
 	t.Helper()
 	shell(t, w.outside, "ip route add 10.42.0.0/16 via %v; ip route add fd42::/16 via %v", hostOutside[0], hostOutside[1])
+}
+
+// addService gives the outside a further address, and the host a route to it.
+func (w *world) addService(t *testing.T, a netip.Addr) {
+	t.Helper()
+	via, nodad := server[0], ""
+	if a.Is6() {
+		via, nodad = server[1], "nodad"
+	}
+	shell(t, w.outside, "ip address add %v dev eth0 %s", a, nodad)
+	shell(t, w.host, "ip route add %v via %v", a, via)
+	// Even without DAD, a work queue adds the local route of an IPv6 address. Until then a socket can bind to it, and gets nothing.
+	linktest.In(t, w.outside, func() {
+		linktest.Await(t, "local route", func() bool {
+			routes, err := netlink.RouteGet(a.AsSlice())
+			return err == nil && routes[0].Type == unix.RTN_LOCAL
+		})
+	})
 }
 
 // Only the host reaches a published port by 127.0.0.0/8, and containers can use that prefix neither as source nor as destination.
@@ -131,12 +152,8 @@ func TestClosedInBothFamilies(t *testing.T) {
 	w.routeInside(t)
 	var services []netip.Addr
 	for _, text := range []string{"169.254.169.254", "168.63.129.16", "100.100.100.200", "fd00:ec2::254", "fd20:ce::254"} {
-		a, via, nodad := netip.MustParseAddr(text), server[0], ""
-		if a.Is6() {
-			via, nodad = server[1], "nodad"
-		}
-		shell(t, w.outside, "ip address add %v dev eth0 %s", a, nodad)
-		shell(t, w.host, "ip route add %v via %v", a, via)
+		a := netip.MustParseAddr(text)
+		w.addService(t, a)
 		services = append(services, a)
 	}
 	container := inside(0, 2)
@@ -174,7 +191,6 @@ func TestClosedToEstablishedConnections(t *testing.T) {
 		linktest.NFT(t, "table inet other { chain c { type filter hook forward priority 0; ct state new counter; }; }")
 	})
 	services := []netip.Addr{netip.MustParseAddr("169.254.169.254"), netip.MustParseAddr("fd20:ce::254")}
-	shell(t, w.outside, "ip address add %v dev eth0; ip address add %v dev eth0 nodad", services[0], services[1])
 	flows := map[net.Conn]forward.DropReason{}
 	establish := func(netns string, to netip.Addr, reason forward.DropReason) {
 		var listener *net.UDPConn
@@ -196,7 +212,7 @@ func TestClosedToEstablishedConnections(t *testing.T) {
 		})
 	}
 	for f, service := range services {
-		shell(t, w.host, "ip route add %v via %v", service, server[f])
+		w.addService(t, service)
 		establish(w.outside, service, forward.MetadataClosed)
 		establish(w.containers[1], inside(1, 2)[f], forward.OtherNetwork)
 	}
