@@ -46,7 +46,9 @@ func (s *Starts) Know(all []*facts.Namespace, listed facts.Containers) {
 	for _, n := range all {
 		s.known[n.Inode] = n
 		file := nsfile.File{Path: n.Path, Inode: n.Inode}
-		if n.Role == facts.Container && !n.Managed && len(listed) > 0 && listed.Named(n.Name) == nil && !hasChosenName(file) {
+		unlisted := len(listed) > 0 && listed.Named(n.Name) == nil
+		namedOtherwise := n.Managed || hasChosenName(file)
+		if n.Role == facts.Container && unlisted && !namedOtherwise {
 			x := &starting{file: file, since: time.Now(), container: n}
 			s.settling, s.found = append(s.settling, x), append(s.found, x)
 		}

@@ -25,7 +25,8 @@ func ttlExceeded(c *scene) {
 		icmpTraceroute := d.Port == 0 && d.Last.Sub(d.First) < 1500*time.Millisecond
 		bounces := d.Route == d.Ingress
 		routeChanged := d.Way != nil && d.Way.Device != d.Route
-		if (udpTraceroute || icmpTraceroute || c.othersArrive(d)) && !bounces || routeChanged {
+		mayBeTraceroute := udpTraceroute || icmpTraceroute || c.othersArrive(d)
+		if mayBeTraceroute && !bounces || routeChanged {
 			return 0
 		}
 		return d.Route
