@@ -38,12 +38,15 @@ func (s site) hosts() []*host { return []*host{s.fresh, s.used, s.home} }
 func (s site) in(t *testing.T) site { return site{s.bed, s.fresh.in(t), s.used.in(t), s.home.in(t)} }
 
 // twoServices returns a project with the services db and app. network has the settings of its network beside the driver.
+//
+// The services keep their grace period. With one of 0 s, Docker can handle the exit of a process that obeys SIGTERM twice, and then takes
+// the network from the restarted container.
 func (s site) twoServices(name, network string) project {
 	return s.fresh.newProject(name, fmt.Sprintf(`
 version: "2.4"
 services:
-  db: {image: nginx, restart: always, stop_grace_period: 0s, cap_add: [NET_ADMIN]}
-  app: {image: nginx, restart: always, stop_grace_period: 0s}
+  db: {image: nginx, restart: always, cap_add: [NET_ADMIN]}
+  app: {image: nginx, restart: always}
 networks:
   default: {driver: overlayd, %s}
 `, network))
