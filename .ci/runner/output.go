@@ -20,6 +20,8 @@ var (
 	progress = regexp.MustCompile(`^=== (?:RUN|PAUSE|CONT|NAME|ATTR) +(\S*)`)
 	verdict  = regexp.MustCompile(`^\s*--- (PASS|FAIL|SKIP): (\S+)`)
 	position = regexp.MustCompile(`^\S+\.go:\d+: `)
+	// programLog is the first line of a message in which a test bed shows what a daemon or a host has logged.
+	programLog = regexp.MustCompile(`^\S+\.go:\d+: (the )?logs? of .*:$`)
 )
 
 // transcript is what the output of a test says.
@@ -67,7 +69,8 @@ func readOutput(name, raw string) transcript {
 }
 
 // recall returns the beginning of each of the last messages in a test's output. Logs of daemons can bury them, and CI keeps only
-// the end of a long output. Package testing does not tell errors from logs, and an error may begin with a line that says little.
+// the end of a long output, so those logs are left out. Package testing does not tell errors from other messages, and an error may begin
+// with a line that says little.
 func recall(text string) string {
 	var messages [][]string
 	indent := "" // of the further lines of the current message; "" = there is no such message
@@ -83,6 +86,7 @@ func recall(text string) string {
 			indent = ""
 		}
 	}
+	messages = slices.DeleteFunc(messages, func(lines []string) bool { return programLog.MatchString(strings.TrimSpace(lines[0])) })
 	var kept []string
 	for i, lines := range messages {
 		most := recalledLines

@@ -47,6 +47,7 @@ func TestRun(t *testing.T) {
 			func TestPanic(t *testing.T) { panic("deep in it") }
 			func FuzzSeed(f *testing.F) { f.Add(1); f.Fuzz(func(t *testing.T, _ int) { t.Error("bad seed") }) }`,
 		"long":   `func TestA(t *testing.T) { t.Error("after 1s:\nthe cause"); t.Log("log:\n1\n2\n3\n4\n5"); t.Log("last:\n1\n2\n3\n4\n5") }`,
+		"buried": `func TestA(t *testing.T) { t.Error("the cause"); for i := range 20 { t.Logf("the logs of h%d end with:\nx.go:1: noise", i) } }`,
 		"exits":  `func TestMain(*testing.M) {}; func TestA(*testing.T) {}`,
 		"broken": `func f() int { return "" }; func TestA(*testing.T) {}`,
 	})
@@ -66,6 +67,7 @@ func TestRun(t *testing.T) {
 		{"tests are selected, and subtests that pass are quiet", "-run TestA ./fails", 1, []string{"failed: fails TestA\n    x_test.go:9: wrong\n", " 1 failed"}, "chatter"},
 		{"the summary has further lines", "./long", 1, []string{"failed: long TestA\n    x_test.go:9: after 1s:\n        the cause\n",
 			"3\n        and 2 more lines\n    x_test.go:9: last:\n        1\n        2\n        3\n        4\n        5\n"}, ""},
+		{"the summary has no logs of hosts", "./buried", 1, []string{"failed: buried TestA\n    x_test.go:9: the cause\n0 passed"}, ""},
 		{"a test that does not run", "./exits", 1, []string{"has not reported a result"}, ""},
 		{"a build failure does not end the run", "./broken ./good", 1, []string{"x_test.go:9:", "%  good\n", "broken was not built"}, ""},
 		{"skips and their reasons", "./skips", 0, []string{"skipped: needs nft: skips TestA\n", "skipped: needs dig: skips TestB/part\n", "1 passed, 0 failed, 2 skipped"}, ""},

@@ -45,9 +45,6 @@ func compare(t *testing.T) {
 	version := single.Sh("docker version --format '{{.Server.Version}}'")
 	major, err := strconv.Atoi(strings.Split(version, ".")[0])
 	linktest.Must(t, err)
-	for _, problem := range judge(slices.Concat(supplements, observations), acceptedOn(major), bridge, overlay) {
-		t.Error(problem)
-	}
 	differing := 0
 	for _, o := range observations {
 		if bridge[o.name] != overlay[o.name] {
@@ -56,6 +53,11 @@ func compare(t *testing.T) {
 		}
 	}
 	t.Logf("%d of %d observations differ on Docker %s", differing, len(observations), version)
+
+	// The problems come last, because the runner's summary repeats only the last messages.
+	for _, problem := range judge(slices.Concat(supplements, observations), acceptedOn(major), bridge, overlay) {
+		t.Error(problem)
+	}
 }
 
 func observeAll(t *testing.T, s *side, outside netns) results {
