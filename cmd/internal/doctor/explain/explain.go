@@ -91,9 +91,9 @@ func (x *Explainer) byDirectory(ctx context.Context, req *overlaydv1.ExplainRequ
 	} else if target.Service != nil {
 		return x.toClusterIP(ctx, req, ids.From, target)
 	}
-	from, to, err := x.ends(ids.From, ids.To)
+	ends, err := x.ends(ids.From, ids.To)
 	if err == nil {
-		return x.between(ctx, req, from, to, "")
+		return x.between(ctx, req, ends, "")
 	}
 	if pairs := replicaPairs(x.find(ids.From), x.find(ids.To)); len(pairs) > 0 {
 		return x.betweenReplicas(ctx, req, pairs, "")
@@ -101,14 +101,21 @@ func (x *Explainer) byDirectory(ctx context.Context, req *overlaydv1.ExplainRequ
 	return nil, x.doubtName(ctx, req, err)
 }
 
+// pair is the two ends of a connection.
+type pair struct {
+	from, to *statev1.Endpoint
+	port     uint32 // of a backend behind a ClusterIP; 0 = that of the request
+}
+
 // between explains one pair of ends. service is the address by which the client reaches the server, or "".
 func (x *Explainer) between(
 	ctx context.Context,
 	req *overlaydv1.ExplainRequest,
-	from, to *statev1.Endpoint,
+	ends pair,
 	service string,
 ) (*overlaydv1.ExplainResponse, error) {
 	self, _ := x.Cluster.Self()
+	from, to := ends.from, ends.to
 	want := addresses{given(req.From), given(req.To)}
 	if service != "" {
 		withPort, _ := netip.ParseAddrPort(service) // only a ClusterIP has one
@@ -142,9 +149,10 @@ func (x *Explainer) between(
 	if err != nil {
 		return nil, err
 	}
+	port := cmp.Or(ends.port, req.Port)
 	ask := &peerv1.ExplainRequest{
 		ServiceAddress: service,
-		Request:        &overlaydv1.ExplainRequest{From: a, To: b, Protocol: req.Protocol, Port: req.Port, Send: req.Send},
+		Request:        &overlaydv1.ExplainRequest{From: a, To: b, Protocol: req.Protocol, Port: port, Send: req.Send},
 	}
 	if first == self {
 		return x.follow(ctx, ask)
@@ -198,31 +206,31 @@ func (x *Explainer) Leaves(ctx context.Context, req *peerv1.ExplainRequest) (*pe
 }
 
 // ends resolves the two ends of a request. If a name is ambiguous, it picks the pair that shares a network.
-func (x *Explainer) ends(from, to string) (a, b *statev1.Endpoint, err error) {
+func (x *Explainer) ends(from, to string) (pair, error) {
 	as, bs := x.find(from), x.find(to)
 	if len(as) == 0 {
-		return nil, nil, unknownEnd("from", from)
+		return pair{}, unknownEnd("from", from)
 	}
 	if len(bs) == 0 {
-		return nil, nil, unknownEnd("to", to)
+		return pair{}, unknownEnd("to", to)
 	}
-	var pairs [][2]*statev1.Endpoint
+	var pairs []pair
 	for _, a := range as {
 		for _, b := range bs {
 			if a.Network == b.Network && !outside(a) {
-				pairs = append(pairs, [2]*statev1.Endpoint{a, b})
+				pairs = append(pairs, pair{from: a, to: b})
 			}
 		}
 	}
 	switch {
 	case len(pairs) == 0 && len(as) == 1 && len(bs) == 1:
-		return as[0], bs[0], nil
+		return pair{from: as[0], to: bs[0]}, nil
 	case len(pairs) == 1:
-		return pairs[0][0], pairs[0][1], nil
+		return pairs[0], nil
 	case len(as) > 1:
-		return nil, nil, x.several("from", from, as)
+		return pair{}, x.several("from", from, as)
 	}
-	return nil, nil, x.several("to", to, bs)
+	return pair{}, x.several("to", to, bs)
 }
 
 // find resolves text to endpoints, a cluster host or an external address.

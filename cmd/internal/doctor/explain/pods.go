@@ -69,20 +69,20 @@ func (x *Explainer) toClusterIP(
 		return nil, unknownEnd("from", req.From)
 	}
 	clusterIP := addresses{given(req.From), given(req.To)}.serviceAddress(from.Ips, s.Ips)
-	var tries []attempt
-	for _, b := range to.Backends {
-		one := attempt{req: proto.CloneOf(req), from: from, to: x.backend(b)}
-		if clusterIP.IsValid() { // clients of a headless Service connect to the pods
-			one.service = netip.AddrPortFrom(clusterIP, uint16(req.Port)).String()
-			one.req.Port = b.Ports[servicePort(req)]
-			if one.req.Port == 0 {
-				continue
-			}
-		}
-		tries = append(tries, one)
+	var service string
+	if clusterIP.IsValid() { // clients of a headless Service connect to the pods
+		service = netip.AddrPortFrom(clusterIP, uint16(req.Port)).String()
 	}
-	if len(tries) > 0 {
-		return x.tryAll(ctx, tries)
+	var pairs []pair
+	for _, b := range to.Backends {
+		if service == "" {
+			pairs = append(pairs, pair{from: from, to: x.backend(b)})
+		} else if port := b.Ports[servicePort(req)]; port != 0 {
+			pairs = append(pairs, pair{from: from, to: x.backend(b), port: port})
+		}
+	}
+	if len(pairs) > 0 {
+		return x.betweenReplicas(ctx, req, pairs, service)
 	}
 	namespace, name, _ := strings.Cut(s.Name, "/")
 	step := verdict.Drops(cause.StepNoReadyPod, cause.Args{"namespace": namespace, "service": name})

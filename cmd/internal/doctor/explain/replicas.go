@@ -17,7 +17,7 @@ import (
 const maxPairs = 8
 
 // replicaPairs returns pairs in which each replica of either end occurs. There are none if a name means unrelated endpoints.
-func replicaPairs(from, to []*statev1.Endpoint) (pairs [][2]*statev1.Endpoint) {
+func replicaPairs(from, to []*statev1.Endpoint) (pairs []pair) {
 	shared := slices.DeleteFunc(slices.Clone(from), func(e *statev1.Endpoint) bool { return len(onNetwork(to, e.Network)) == 0 })
 	if catalog.Related(shared) {
 		from, to = onNetwork(from, shared[0].Network), onNetwork(to, shared[0].Network)
@@ -29,38 +29,22 @@ func replicaPairs(from, to []*statev1.Endpoint) (pairs [][2]*statev1.Endpoint) {
 		to = slices.DeleteFunc(slices.Clone(to), func(e *statev1.Endpoint) bool { return e.Id == from[0].Id })
 	}
 	for i := range max(len(from), len(to)) {
-		pairs = append(pairs, [2]*statev1.Endpoint{from[i%len(from)], to[(i+1)%len(to)]}) // within one service, not to itself
+		pairs = append(pairs, pair{from: from[i%len(from)], to: to[(i+1)%len(to)]}) // within one service, not to itself
 	}
 	return pairs
 }
 
-// betweenReplicas follows a packet for each pair.
+// betweenReplicas follows a packet for each pair, and shows the first that does not arrive.
 func (x *Explainer) betweenReplicas(
 	ctx context.Context,
 	req *overlaydv1.ExplainRequest,
-	pairs [][2]*statev1.Endpoint,
+	pairs []pair,
 	service string,
 ) (*overlaydv1.ExplainResponse, error) {
-	var tries []attempt
-	for _, pair := range pairs {
-		tries = append(tries, attempt{req, pair[0], pair[1], service})
-	}
-	return x.tryAll(ctx, tries)
-}
-
-// attempt has the arguments of between.
-type attempt struct {
-	req      *overlaydv1.ExplainRequest
-	from, to *statev1.Endpoint
-	service  string
-}
-
-// tryAll shows the first attempt that does not arrive.
-func (x *Explainer) tryAll(ctx context.Context, pairs []attempt) (*overlaydv1.ExplainResponse, error) {
 	all := make([]*overlaydv1.ExplainResponse, min(len(pairs), maxPairs))
 	var asking errgroup.Group
-	for i, a := range pairs[:len(all)] {
-		asking.Go(func() (err error) { all[i], err = x.between(ctx, a.req, a.from, a.to, a.service); return err })
+	for i, p := range pairs[:len(all)] {
+		asking.Go(func() (err error) { all[i], err = x.between(ctx, req, p, service); return err })
 	}
 	if err := asking.Wait(); err != nil {
 		return nil, err

@@ -87,7 +87,7 @@ func (w *walk) balance(host Host, network, id string, service netip.Addr, p vtep
 }
 
 // chosenPairs pairs each client on the network of the first with the replicas that the service's options leave to it.
-func chosenPairs(s catalog.Service, clients []*statev1.Endpoint, service netip.Addr) (pairs [][2]*statev1.Endpoint) {
+func chosenPairs(s catalog.Service, clients []*statev1.Endpoint, service netip.Addr) (pairs []pair) {
 	for _, client := range clients {
 		if client.Network != clients[0].Network {
 			continue
@@ -101,7 +101,7 @@ func chosenPairs(s catalog.Service, clients []*statev1.Endpoint, service netip.A
 		}
 		for _, r := range s.Replicas {
 			if convert.Overlap(convert.Texts(backends), r.Ips) {
-				pairs = append(pairs, [2]*statev1.Endpoint{client, r.Endpoint})
+				pairs = append(pairs, pair{from: client, to: r.Endpoint})
 			}
 		}
 	}
