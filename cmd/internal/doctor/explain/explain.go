@@ -74,10 +74,11 @@ func (x *Explainer) Explain(ctx context.Context, req *overlaydv1.ExplainRequest)
 	if client == nil {
 		return x.byDirectory(ctx, req)
 	}
-	if res, err := x.bySRV(ctx, req, client); res != nil || err != nil {
+	w := x.towards(req, client, req.To)
+	if res, err := w.bySRV(ctx); res != nil || err != nil {
 		return res, err
 	}
-	return x.byName(ctx, req, client)
+	return w.byName(ctx)
 }
 
 // byDirectory explains a request whose ends are addresses, or names in the cluster's directory.

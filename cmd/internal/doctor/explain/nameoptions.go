@@ -11,7 +11,6 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
 	"github.com/overlayd/overlayd/cmd/internal/discovery/names"
-	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
@@ -23,10 +22,10 @@ type nameOptions interface {
 	OptionBehind(network, name, address string) string
 }
 
-// networksOf returns the IDs of the networks of the container that a request comes from.
-func (x *Explainer) networksOf(req *overlaydv1.ExplainRequest, client *statev1.Endpoint) []string {
-	networks := []string{client.Network}
-	for _, e := range x.Directory.Find(req.From) {
+// clientNetworks returns the IDs of the networks of the container that the request comes from.
+func (w *walk) clientNetworks() []string {
+	networks := []string{w.from.Network}
+	for _, e := range w.Directory.Find(w.req.From) {
 		if !slices.Contains(networks, e.Network) {
 			networks = append(networks, e.Network)
 		}
@@ -35,49 +34,37 @@ func (x *Explainer) networksOf(req *overlaydv1.ExplainRequest, client *statev1.E
 }
 
 // bySRV explains a connection to the first target of an SRV name. It returns nil if TO is no such name.
-func (x *Explainer) bySRV(
-	ctx context.Context,
-	req *overlaydv1.ExplainRequest,
-	client *statev1.Endpoint,
-) (*overlaydv1.ExplainResponse, error) {
-	directory, ok := x.Directory.(nameOptions)
+func (w *walk) bySRV(ctx context.Context) (*overlaydv1.ExplainResponse, error) {
+	directory, ok := w.Directory.(nameOptions)
 	if !ok {
 		return nil, nil
 	}
-	name := strings.TrimSuffix(strings.ToLower(req.To), ".")
-	for _, network := range x.networksOf(req, client) {
+	name := strings.TrimSuffix(strings.ToLower(w.req.To), ".")
+	for _, network := range w.clientNetworks() {
 		if targets, found := directory.FindSRV(network, name); found {
-			return x.toTarget(ctx, req, client, name, targets)
+			return w.toTarget(ctx, name, targets)
 		}
 	}
 	return nil, nil
 }
 
 // toTarget follows the packet of the request, whose port may differ from that of the record.
-func (x *Explainer) toTarget(
-	ctx context.Context,
-	req *overlaydv1.ExplainRequest,
-	client *statev1.Endpoint,
-	name string,
-	targets []names.Target,
-) (*overlaydv1.ExplainResponse, error) {
-	w := &walk{Explainer: x, req: req, from: client, to: &statev1.Endpoint{Ips: []string{req.To}}}
-	node, place := w.nodeName(client.Node), x.container(client)
+func (w *walk) toTarget(ctx context.Context, name string, targets []names.Target) (*overlaydv1.ExplainResponse, error) {
 	labels := strings.SplitN(name, ".", 3) // _PORT._PROTOCOL.SERVICE
 	if len(targets) == 0 {
-		w.steps = verdict.At(node, place, verdict.Drops(cause.StepNoReplica, cause.Args{"service": labels[2], "replicas": ""}))
+		w.steps = w.inClient(verdict.Drops(cause.StepNoReplica, cause.Args{"service": labels[2], "replicas": ""}))
 		return w.response(), nil
 	}
-	first, next := targets[0], proto.CloneOf(req)
+	first, next := targets[0], proto.CloneOf(w.req)
 	next.To = first.Name
-	out, err := x.byName(ctx, next, client)
+	out, err := w.towards(next, w.from, next.To).byName(ctx)
 	if err != nil {
 		return nil, err
 	}
 	step := verdict.Passes("resolve", fmt.Sprintf("finds port %d of %s in the SRV records of %s", first.Port, first.Name, name),
 		fmt.Sprintf("that is 1 of %d (overlayd.service.srv)", len(targets)))
-	out.Steps = append(verdict.At(node, place, step), out.Steps...)
-	if req.Port != uint32(first.Port) {
+	out.Steps = append(w.inClient(step), out.Steps...)
+	if w.req.Port != uint32(first.Port) {
 		out.Unchecked = append(out.Unchecked, fmt.Sprintf("the port of the record (add %s/%d)", labels[1][1:], first.Port))
 	}
 	if len(targets) > 1 {
@@ -87,13 +74,13 @@ func (x *Explainer) toTarget(
 }
 
 // optionStep says that only an option lets the client resolve TO to an address. It returns nil for any other name.
-func (x *Explainer) optionStep(req *overlaydv1.ExplainRequest, client *statev1.Endpoint, address string) *overlaydv1.Step {
-	directory, ok := x.Directory.(nameOptions)
+func (w *walk) optionStep(address string) *overlaydv1.Step {
+	directory, ok := w.Directory.(nameOptions)
 	if !ok {
 		return nil
 	}
-	name := strings.TrimSuffix(strings.ToLower(req.To), ".")
-	for _, network := range x.networksOf(req, client) {
+	name := strings.TrimSuffix(strings.ToLower(w.req.To), ".")
+	for _, network := range w.clientNetworks() {
 		if why := directory.OptionBehind(network, name, address); why != "" {
 			return verdict.Passes("resolve", fmt.Sprintf("resolves %s to %s", name, address), why)
 		}

@@ -56,18 +56,14 @@ func (x *Explainer) resolvingClient(ctx context.Context, req *overlaydv1.Explain
 }
 
 // byName explains a connection whose client first looks up the name of the server.
-func (x *Explainer) byName(
-	ctx context.Context,
-	req *overlaydv1.ExplainRequest,
-	client *statev1.Endpoint,
-) (*overlaydv1.ExplainResponse, error) {
-	w := &walk{Explainer: x, req: req, from: client, to: &statev1.Endpoint{Ips: []string{req.To}}}
+func (w *walk) byName(ctx context.Context) (*overlaydv1.ExplainResponse, error) {
+	req := w.req
 	w.src = given(req.From)
 	lookup, err := w.resolve(ctx)
 	if err != nil {
 		return w.withoutLookup(ctx, err)
 	}
-	known, containers := x.meaning(ctx, client, req.To)
+	known, containers := w.meaning(ctx, w.from, req.To)
 	choice, step := lookup.Choose(req.To, known)
 	if choice == resolver.FollowQuery && lookup.ByDocker() { // it waits for a server that only Docker knows
 		choice, step = resolver.Fail, lookup.Unanswered(req.To)
@@ -76,17 +72,17 @@ func (x *Explainer) byName(
 		step = resolver.Shared(req.To, containers)
 	}
 	if step == nil && lookup.Address.IsValid() {
-		step = x.optionStep(req, client, lookup.Address.String())
+		step = w.optionStep(lookup.Address.String())
 	}
 	if step != nil {
 		step.Observed = true
-		w.steps = verdict.At(w.nodeName(client.Node), x.container(client), step)
+		w.steps = w.inClient(step)
 	}
 
 	var out *overlaydv1.ExplainResponse
 	switch choice {
 	case resolver.UseKnown:
-		out, err = x.byDirectory(ctx, req)
+		out, err = w.byDirectory(ctx, req)
 	case resolver.UseAnswer:
 		out, err = w.toAnswer(ctx, lookup.Address)
 	case resolver.FollowQuery:
@@ -152,7 +148,7 @@ func (w *walk) followQuery(ctx context.Context, lookup resolver.Lookup) *overlay
 	if !verdict.Ended(out.Steps) {
 		end := lookup.Unanswered(w.req.To)
 		end.Observed = true
-		out.Steps = append(out.Steps, verdict.At(w.nodeName(w.from.Node), w.container(w.from), end)...)
+		out.Steps = append(out.Steps, w.inClient(end)...)
 	}
 	return out
 }

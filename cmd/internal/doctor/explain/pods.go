@@ -89,7 +89,7 @@ func (x *Explainer) toClusterIP(
 	if clusterIP.IsValid() && !slices.Contains(s.Ports, servicePort(req)) {
 		step = verdict.Drops(cause.StepNoServicePort, cause.Args{"ports": printable.List(s.Ports)})
 	}
-	w := &walk{Explainer: x, from: from, to: &statev1.Endpoint{Ips: []string{s.Name}}}
+	w := x.towards(req, from, s.Name)
 	w.steps = verdict.At(w.nodeName(from.Node), "Service "+s.Name, step)
 	return w.response(), nil
 }

@@ -56,9 +56,8 @@ func (x *Explainer) toService(ctx context.Context, req *overlaydv1.ExplainReques
 		}
 		return x.betweenReplicas(ctx, req, pairs, address)
 	}
-	w := &walk{Explainer: x, from: from[0], to: &statev1.Endpoint{Ips: []string{address}}}
-	w.steps = verdict.At(w.nodeName(w.from.Node), x.container(w.from),
-		verdict.Drops(cause.StepNoReplica, cause.Args{"service": s.Name, "replicas": printable.List(others)}))
+	w := x.towards(req, from[0], address)
+	w.steps = w.inClient(verdict.Drops(cause.StepNoReplica, cause.Args{"service": s.Name, "replicas": printable.List(others)}))
 	return w.response(), nil
 }
 

@@ -42,6 +42,16 @@ func (w *walk) here(place string, steps ...*overlaydv1.Step) {
 	w.steps = append(w.steps, verdict.At(w.self(), place, steps...)...)
 }
 
+// towards begins a walk to a name or a service address, for which no endpoint has been chosen.
+func (x *Explainer) towards(req *overlaydv1.ExplainRequest, from *statev1.Endpoint, to string) *walk {
+	return &walk{Explainer: x, req: req, from: from, to: &statev1.Endpoint{Ips: []string{to}}}
+}
+
+// inClient places a step in the client, which may be on another node.
+func (w *walk) inClient(s *overlaydv1.Step) []*overlaydv1.Step {
+	return verdict.At(w.nodeName(w.from.Node), w.container(w.from), s)
+}
+
 // unanswered ends the trace at a node that did not respond.
 func (w *walk) unanswered(node string, err error) {
 	s := verdict.Unknown(cause.StepNodeSilent, cause.Args{"node": node, "error": err, "there": true})
