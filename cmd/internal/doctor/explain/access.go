@@ -44,8 +44,7 @@ func (x *Explainer) mayWatch(ctx context.Context, to *statev1.Endpoint, p vtep.P
 // host has an endpoint on an encrypted network.
 func (x *Explainer) maySeeOthers(ctx context.Context) bool {
 	t := x.Cluster.Tables()
-	self, _ := x.Cluster.Self()
 	_, worker := x.Cluster.CallingWorker(ctx)
 	encrypted := func(e *statev1.Endpoint) bool { return t.Network(e.Network).GetEncrypted() }
-	return !worker || !slices.ContainsFunc(t.Endpoints("", self), encrypted)
+	return !worker || !slices.ContainsFunc(t.Endpoints("", x.selfID()), encrypted)
 }

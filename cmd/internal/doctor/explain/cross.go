@@ -124,8 +124,7 @@ func (w *walk) askArrival(ctx context.Context, n *statev1.Node, d *vtep.Departur
 
 // sourceOf returns the address by which the peer knows that a datagram is this host's.
 func (x *Explainer) sourceOf(d *vtep.Departure) string {
-	id, _ := x.Cluster.Self()
-	if self := x.Cluster.Tables().Node(id); self.GetBehindNat() || !d.Source.IsValid() { // a TLS connection has no source
+	if self := x.Cluster.Tables().Node(x.selfID()); self.GetBehindNat() || !d.Source.IsValid() { // a TLS connection has no source
 		return state.Identity(self).String()
 	}
 	return d.Source.String()

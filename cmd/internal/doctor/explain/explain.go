@@ -67,7 +67,7 @@ var (
 // Explain runs the trace on the source node. For an external source, it runs on the node where the packet enters the
 // cluster.
 func (x *Explainer) Explain(ctx context.Context, req *overlaydv1.ExplainRequest) (*overlaydv1.ExplainResponse, error) {
-	if self, _ := x.Cluster.Self(); self == "" {
+	if x.selfID() == "" {
 		return nil, api.ErrNotMember()
 	}
 	client := x.resolvingClient(ctx, req)
@@ -115,7 +115,6 @@ func (x *Explainer) between(
 	ends pair,
 	service string,
 ) (*overlaydv1.ExplainResponse, error) {
-	self, _ := x.Cluster.Self()
 	from, to := ends.from, ends.to
 	want := addresses{given(req.From), given(req.To)}
 	if service != "" {
@@ -133,7 +132,7 @@ func (x *Explainer) between(
 	first := cmp.Or(from.Node, to.Node)
 	if first == "" {
 		if _, here := link.HasAddress(cmp.Or(convert.Addrs(to.Ips)...)); here { // the node does not advertise it
-			first = self
+			first = x.selfID()
 		}
 	}
 	switch {
@@ -155,7 +154,7 @@ func (x *Explainer) between(
 		ServiceAddress: service,
 		Request:        &overlaydv1.ExplainRequest{From: a, To: b, Protocol: req.Protocol, Port: port, Send: req.Send},
 	}
-	if first == self {
+	if first == x.selfID() {
 		return x.follow(ctx, ask)
 	}
 	res, err := x.ask(ctx, first, ask)

@@ -156,7 +156,7 @@ func (w *walk) sendFrom(ctx context.Context, from *statev1.Endpoint, to netip.Ad
 		From: from.Id, To: target, Protocol: w.req.Protocol, Port: uint32(to.Port()), Send: true,
 	}}
 	var res *overlaydv1.ExplainResponse
-	if self, _ := w.Cluster.Self(); from.Node == self {
+	if from.Node == w.selfID() {
 		res, _ = w.follow(ctx, req) // the steps so far hold without it
 	} else {
 		res, _ = w.ask(ctx, from.Node, req)

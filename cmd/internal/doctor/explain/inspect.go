@@ -34,7 +34,7 @@ const (
 // Inspect returns the faults inside the containers of this host, for doctor. It checks as many as it can in two seconds. The faults
 // are risks, because they may be intended.
 func (x *Explainer) Inspect(ctx context.Context) (out []*overlaydv1.Finding) {
-	self, _ := x.Cluster.Self()
+	self := x.selfID()
 	host, t, end := x.Host(), x.Cluster.Tables(), time.Now().Add(inspectTime)
 	if host == nil || self == "" {
 		return nil

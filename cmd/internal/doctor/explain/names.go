@@ -212,7 +212,7 @@ func (w *walk) resolve(ctx context.Context) (resolver.Lookup, error) {
 	}
 	var got *peerv1.Lookup
 	var err error
-	if self, _ := w.Cluster.Self(); w.from.Node == self {
+	if w.from.Node == w.selfID() {
 		got, err = w.resolveHere(ctx, req)
 	} else {
 		err = w.Cluster.AskExplainer(ctx, w.from.Node, func(ctx context.Context, c peerv1connect.ExplainServiceClient) error {

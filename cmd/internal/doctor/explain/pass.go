@@ -358,7 +358,7 @@ func (w *walk) inside(p vtep.Packet) (found *statev1.Endpoint) {
 
 // route follows a packet that this host routes into a network. It reaches other hosts from the gateway interface.
 func (w *walk) route(ctx context.Context, host Host, to *statev1.Endpoint, p vtep.Packet) {
-	self, _ := w.Cluster.Self()
+	self := w.selfID()
 	gateway := w.gatewayOf(&statev1.Endpoint{Node: self}, to)
 	if _, _, ok := w.Directory.InVTEP(gateway); to.Node == self || !ok || w.from.Host {
 		w.hand(host, to, p.Bytes(0), true)

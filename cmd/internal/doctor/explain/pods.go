@@ -132,7 +132,6 @@ func distinct(all []netip.AddrPort) int {
 
 // routedTo returns the pod or the endpoint of a routed network for which this host routes a packet, or nil.
 func (w *walk) routedTo(p vtep.Packet, device string) *statev1.Endpoint {
-	self, _ := w.Cluster.Self()
 	to := pods.At(w.Cluster.Tables(), "", p.Dst.String())
 	if pods.Is(w.to) && slices.Contains(w.to.Ips, p.Dst.String()) {
 		to = w.to
@@ -140,7 +139,7 @@ func (w *walk) routedTo(p vtep.Packet, device string) *statev1.Endpoint {
 	switch {
 	case strings.HasPrefix(device, convert.RoutedDevice):
 		return cmp.Or(to, w.inside(p))
-	case to.GetNode() == self:
+	case to.GetNode() == w.selfID():
 		return to
 	}
 	return nil
@@ -148,14 +147,13 @@ func (w *walk) routedTo(p vtep.Packet, device string) *statev1.Endpoint {
 
 // forward follows a packet that this host routes on a routed network.
 func (w *walk) forward(ctx context.Context, host Host, to *statev1.Endpoint, p vtep.Packet, r *vtep.Passage) {
-	self, _ := w.Cluster.Self()
 	step := verdict.Passes(cause.CheckPass, "this host routes it by "+r.Way.Device, fmt.Sprintf("%v is on %s", p.Dst, w.nodeName(to.Node)))
 	if r.Own {
 		step.Decision += fmt.Sprintf(", masqueraded as %v", p.Src)
 	}
 	w.here("routes of this host", step)
 	own := w.Cluster.Tables().EndpointByIP(to.Network, r.Way.Src)
-	if to.Node == self || own == nil {
+	if to.Node == w.selfID() || own == nil {
 		w.hand(host, to, p.Bytes(0), true)
 		return
 	}

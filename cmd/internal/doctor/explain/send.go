@@ -143,7 +143,7 @@ func (x *Explainer) containers(host Host, near *statev1.Endpoint, except netip.A
 		return nil
 	}
 	t := x.Cluster.Tables()
-	self, _ := x.Cluster.Self()
+	self := x.selfID()
 	attached := map[string][]vtep.Attached{}
 	var excepted string
 	for _, e := range slices.Concat([]*statev1.Endpoint{near}, t.Endpoints(near.Network, self), t.Endpoints("", self)) {
@@ -189,7 +189,7 @@ func (w *walk) watch(ctx context.Context, p vtep.Packet, ready func()) (last *pe
 		ready()
 		return nil
 	}
-	if self, _ := w.Cluster.Self(); to.Node == self {
+	if to.Node == w.selfID() {
 		err = w.Watches(ctx, req, take)
 	} else {
 		err = w.Cluster.AskExplainer(ctx, to.Node, func(ctx context.Context, c peerv1connect.ExplainServiceClient) error {

@@ -17,8 +17,7 @@ import (
 // underlayRule returns the step for a rule of this host that drops VXLAN to or from a peer, or nil. It checks the direction of the
 // request first. client means that this is the client's host.
 func (x *Explainer) underlayRule(host Host, peer netip.Addr, client bool) *overlaydv1.Step {
-	id, _ := x.Cluster.Self()
-	self, paths := x.Cluster.Tables().Node(id), host.Paths()
+	self, paths := x.Cluster.Tables().Node(x.selfID()), host.Paths()
 	i := slices.IndexFunc(paths, func(p vtep.PathStatus) bool { return p.Peer == peer || p.Remote == peer && !p.Relay.IsValid() })
 	if i < 0 || !paths[i].Local.IsValid() || paths[i].Port != 0 || paths[i].TLS { // then other ports and conntrack decide
 		return nil

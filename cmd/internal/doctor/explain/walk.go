@@ -79,9 +79,12 @@ func (w *walk) response() *overlaydv1.ExplainResponse {
 func (w *walk) nodeName(id string) string { return cmp.Or(w.Cluster.Tables().Node(id).GetName(), id) }
 
 // self is the name of this node.
-func (w *walk) self() string {
-	id, _ := w.Cluster.Self()
-	return w.nodeName(id)
+func (w *walk) self() string { return w.nodeName(w.selfID()) }
+
+// selfID is the ID of this node, or "" outside of a cluster.
+func (x *Explainer) selfID() string {
+	id, _ := x.Cluster.Self()
+	return id
 }
 
 func (x *Explainer) container(e *statev1.Endpoint) string {
@@ -201,8 +204,7 @@ func (w *walk) fromEndpoint(ctx context.Context, host Host, p vtep.Packet, servi
 
 // attached returns the endpoint of this host that has an ID in the VTEP, or nil.
 func (x *Explainer) attached(id string) *statev1.Endpoint {
-	self, _ := x.Cluster.Self()
-	for _, e := range x.Cluster.Tables().Endpoints("", self) {
+	for _, e := range x.Cluster.Tables().Endpoints("", x.selfID()) {
 		if _, its, ok := x.Directory.InVTEP(e); ok && its == id {
 			return e
 		}
