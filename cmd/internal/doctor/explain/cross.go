@@ -280,9 +280,7 @@ func underlay(p *vtep.PathStatus, heard, asked, sealed bool) *overlaydv1.Step {
 	case tested:
 		return verdict.Passes(cause.CheckPath, "the underlay carries it", "test packets came back just now, and "+size)
 	case heard && probed:
-		s := verdict.Warns(cause.StepOneWay, nil)
-		s.Reply = true
-		return s
+		return verdict.OfReply(verdict.Warns(cause.StepOneWay, nil))
 	case daemonDown, probed && !asked && !reachable && !sealed:
 		return verdict.Unknown(cause.StepPeerSilent, nil)
 	case probed && (asked || !reachable):

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/trace"
@@ -44,11 +45,7 @@ func natSource(r *vtep.Passage) netip.Addr {
 	if err != nil {
 		return netip.Addr{}
 	}
-	family := netlink.FAMILY_V4
-	if r.Way.Src.Is6() {
-		family = netlink.FAMILY_V6
-	}
-	own, _ := nldump.Addresses(device, family) // without them, the source is unknown
+	own, _ := nldump.Addresses(device, nl.GetIPFamily(r.Way.Src.AsSlice())) // without them, the source is unknown
 	return masqueradeSource(own, r.Way.NextHop)
 }
 

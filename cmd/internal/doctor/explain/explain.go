@@ -131,7 +131,7 @@ func (x *Explainer) between(
 	}
 	first := cmp.Or(from.Node, to.Node)
 	if first == "" {
-		if _, here := link.HasAddress(cmp.Or(convert.Addrs(to.Ips)...)); here { // the node does not advertise it
+		if _, here := link.HasAddress(firstAddress(to)); here { // the node does not advertise it
 			first = x.selfID()
 		}
 	}

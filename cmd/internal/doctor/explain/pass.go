@@ -321,8 +321,7 @@ func taken(r *vtep.Passage, to netip.AddrPort) *overlaydv1.Step {
 		}
 		return verdict.Redirected(s, to, netip.AddrPortFrom(p.Dst, p.DstPort), r.Stack.DNAT, verdict.OnHost)
 	}
-	protocol := map[byte]string{header.ProtoTCP: "tcp", header.ProtoUDP: "udp"}[p.Protocol]
-	names, _ := holders.Port(protocol, netip.AddrPortFrom(p.Dst, p.DstPort))
+	names, _ := holders.Port(convert.ProtocolName(uint32(p.Protocol)), netip.AddrPortFrom(p.Dst, p.DstPort))
 	if len(names) > 0 && strings.HasPrefix(names[0], "docker") {
 		target := to.String()
 		if p.Protocol == header.ProtoUDP {

@@ -13,14 +13,10 @@ import (
 	"github.com/overlayd/overlayd/vtep"
 )
 
-func covers(all []netip.Prefix, a netip.Addr) bool {
-	return slices.ContainsFunc(all, func(p netip.Prefix) bool { return p.Contains(a) })
-}
-
 // allowed returns the endpoints of a network that may use a floating address.
 func (x *Explainer) allowed(network string, a netip.Addr) []*statev1.Endpoint {
 	return slices.DeleteFunc(x.Cluster.Tables().Endpoints(network, ""), func(e *statev1.Endpoint) bool {
-		return isHost(e) || !covers(convert.Prefixes(e.AllowAddresses), a)
+		return isHost(e) || !convert.Contains(convert.Prefixes(e.AllowAddresses), a)
 	})
 }
 
@@ -44,6 +40,6 @@ func registered(c *vtep.Attached, a netip.Addr) bool {
 
 // maySendFrom reports whether the source check lets a container use an address.
 func maySendFrom(c *vtep.Attached, a netip.Addr) bool {
-	routes := c.Permit.Router && !covers(c.Addresses, a)
-	return registered(c, a) || covers(c.Permit.Addresses, a) || routes
+	routes := c.Permit.Router && !convert.Contains(c.Addresses, a)
+	return registered(c, a) || convert.Contains(c.Permit.Addresses, a) || routes
 }

@@ -151,7 +151,7 @@ func (w *walk) forward(ctx context.Context, host Host, to *statev1.Endpoint, p v
 	if r.Own {
 		step.Decision += fmt.Sprintf(", masqueraded as %v", p.Src)
 	}
-	w.here("routes of this host", step)
+	w.inRoutes(step)
 	own := w.Cluster.Tables().EndpointByIP(to.Network, r.Way.Src)
 	if to.Node == w.selfID() || own == nil {
 		w.hand(host, to, p.Bytes(0), true)

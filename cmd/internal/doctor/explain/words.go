@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/trace"
@@ -127,7 +128,7 @@ func leave(d *vtep.Departure, p vtep.Packet) []*overlaydv1.Step {
 // are unreachable that way.
 func strays(d *vtep.Departure, to netip.Addr) *overlaydv1.Step {
 	s := verdict.Drops(cause.StepOtherInterface, cause.Args{"device": d.Way.Device, "destination": to, "enter": d.Container.Command("")})
-	if !slices.ContainsFunc(d.Container.Attached.Addresses, func(p netip.Prefix) bool { return p.Contains(to) }) {
+	if !convert.Contains(d.Container.Attached.Addresses, to) {
 		s.Outcome = api.OutcomeUnknown
 	}
 	return s
