@@ -148,7 +148,7 @@ func (w *walk) sendFrom(ctx context.Context, from *statev1.Endpoint, to netip.Ad
 	}
 	target := to.Addr().String()
 	t := w.Cluster.Tables()
-	e := cmp.Or(t.EndpointByIP(from.Network, to.Addr()), pods.At(t, "", target), w.inside(vtep.Packet{Dst: to.Addr()}))
+	e := cmp.Or(t.EndpointByIP(from.Network, to.Addr()), pods.At(t, "", target), w.inside(to.Addr()))
 	if e.GetNode() != "" {
 		target += "=" + e.Id
 	}

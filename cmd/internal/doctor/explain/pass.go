@@ -129,7 +129,7 @@ func (w *walk) applyDNAT(p vtep.Packet, r *vtep.Passage) vtep.Packet {
 	if others := len(r.Stack.Request.Targets) - 1; others > 0 {
 		w.unchecked = append(w.unchecked, fmt.Sprintf("%d more replicas behind that port", others))
 	}
-	byRoutingMesh := r.Own && w.Cluster.Tables().Network(w.inside(p).GetNetwork()).GetIngress()
+	byRoutingMesh := r.Own && w.Cluster.Tables().Network(w.inside(p.Dst).GetNetwork()).GetIngress()
 	if byRoutingMesh {
 		w.noteMeshSource(p.Src, r)
 	}
@@ -165,7 +165,7 @@ func (w *walk) passOn(ctx context.Context, host Host, device string, p vtep.Pack
 		return
 	}
 	entersNetwork := r.Led.IsValid() || strings.HasPrefix(r.Way.Device, ruleset.DevicePrefix)
-	if to := w.inside(p); to != nil && entersNetwork {
+	if to := w.inside(p.Dst); to != nil && entersNetwork {
 		w.route(ctx, host, to, p)
 		return
 	}
@@ -207,7 +207,7 @@ func (w *walk) leaveCluster(p vtep.Packet, r *vtep.Passage, source netip.Addr) {
 
 // intoNetwork checks a packet for a bare address that this host routes to a gateway interface.
 func (w *walk) intoNetwork(p vtep.Packet, device string) []*overlaydv1.Step {
-	if w.inside(p) != nil {
+	if w.inside(p.Dst) != nil {
 		return nil
 	}
 	for _, n := range w.Cluster.Tables().Networks() {
@@ -275,7 +275,7 @@ func (w *walk) diverted(device string, p vtep.Packet, r *vtep.Passage) []*overla
 			return []*overlaydv1.Step{verdict.OfReply(back.Diverts("", verdict.OnHost))}
 		}
 	}
-	if to := w.inside(vtep.Packet{Dst: server}); to != nil && r.Led.IsValid() && !w.Cluster.Tables().Network(to.Network).GetIngress() {
+	if to := w.inside(server); to != nil && r.Led.IsValid() && !w.Cluster.Tables().Network(to.Network).GetIngress() {
 		if there, err := trace.RouteOf(p.Src, server, r.Stack.Request.Packet.In); astray(there, err) {
 			return []*overlaydv1.Step{there.Diverts(w.container(to), verdict.OnHost)}
 		}
@@ -344,10 +344,10 @@ func (w *walk) enter(ctx context.Context, n *statev1.Node, p vtep.Packet) {
 	w.steps, w.unchecked = append(w.steps, res.GetSteps()...), append(w.unchecked, res.GetUnchecked()...)
 }
 
-// inside returns the endpoint that has the destination of a packet, or nil. A Swarm's subnet may overlap the one that the host routes to.
-func (w *walk) inside(p vtep.Packet) (found *statev1.Endpoint) {
+// inside returns the endpoint that has an address, or nil. A Swarm's subnet may overlap the one that the host routes to.
+func (w *walk) inside(a netip.Addr) (found *statev1.Endpoint) {
 	for _, n := range w.Cluster.Tables().Networks() {
-		e := w.Cluster.Tables().EndpointByIP(n.Id, convert.MeshAddress4(n, p.Dst))
+		e := w.Cluster.Tables().EndpointByIP(n.Id, convert.MeshAddress4(n, a))
 		if e != nil && (found == nil || n.Docker.GetSwarm() == "") {
 			found = e
 		}

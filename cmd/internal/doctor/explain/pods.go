@@ -138,7 +138,7 @@ func (w *walk) routedTo(p vtep.Packet, device string) *statev1.Endpoint {
 	}
 	switch {
 	case strings.HasPrefix(device, convert.RoutedDevice):
-		return cmp.Or(to, w.inside(p))
+		return cmp.Or(to, w.inside(p.Dst))
 	case to.GetNode() == w.selfID():
 		return to
 	}

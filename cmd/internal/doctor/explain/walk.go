@@ -226,11 +226,11 @@ func (w *walk) depart(ctx context.Context, host Host, network string, d *vtep.De
 		return
 	}
 	w.here(place, verdict.Filtered(d.Stack.Handshake, d.Stack.Opaque, d.Container.Command)...)
-	if !w.over() {
-		w.here(place, limited(d.Container.NetNS, d.Way.Device)...)
+	if w.over() {
+		return
 	}
+	w.here(place, limited(d.Container.NetNS, d.Way.Device)...)
 	switch {
-	case w.over():
 	case len(d.Stack.Request.Targets) > 0:
 		w.here(place, translated(d.Stack.Request, d.Stack.DNAT))
 	case d.Sibling != "":
@@ -292,9 +292,7 @@ func (w *walk) bridged(ctx context.Context, host Host, network string, d *vtep.D
 	}
 	if s := w.hairpin(d, nextHop); s != nil {
 		step(s)
-		if w.over() {
-			return
-		}
+		return
 	}
 	if d.Reason == forward.DestinationLocal {
 		w.bridgedLocally(ctx, host, network, d, nextHop)
