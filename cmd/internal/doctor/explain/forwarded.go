@@ -23,10 +23,6 @@ import (
 // maxHops is how many such containers a trace passes. They may form a loop.
 const maxHops = 2
 
-func packetOfFlow(f trace.Flow) *vtep.Packet {
-	return &vtep.Packet{Src: f.Src.Addr(), Dst: f.Dst.Addr(), Protocol: f.Protocol, SrcPort: f.Src.Port(), DstPort: f.Dst.Port()}
-}
-
 func flowOf(p vtep.Packet) trace.Flow {
 	return trace.Flow{Protocol: p.Protocol, Src: netip.AddrPortFrom(p.Src, p.SrcPort), Dst: netip.AddrPortFrom(p.Dst, p.DstPort)}
 }
@@ -35,7 +31,7 @@ func flowOf(p vtep.Packet) trace.Flow {
 func reportHandover(res *peerv1.WatchResponse, fate *trace.Fate, c *vtep.Container, dst netip.Addr) {
 	h := fate.Handover
 	first := slices.IndexFunc(fate.Path, func(s *overlaydv1.Step) bool { return s.Place == h.Place })
-	res.Path, res.Forwarded = fate.Path[max(first, 0):], packetOfFlow(h.Flow).Bytes(0)
+	res.Path, res.Forwarded = fate.Path[max(first, 0):], h.Flow.Packet().Bytes(0)
 	if located(fate) || c.Veth != "" { // a pod is on no bridge of overlayd
 		return
 	}
@@ -60,7 +56,7 @@ func reportHandover(res *peerv1.WatchResponse, fate *trace.Fate, c *vtep.Contain
 // forwarded returns the packet as a container has sent it on, and the steps that show it.
 func (e *evidence) forwarded() (vtep.Packet, []*overlaydv1.Step) {
 	if len(e.far.GetPath()) == 0 {
-		return *packetOfFlow(e.near.Handover.Flow), e.near.Path
+		return *e.near.Handover.Flow.Packet(), e.near.Path
 	}
 	p, _ := vtep.ParsePacket(e.far.Forwarded) // an invalid one is not followed
 	return p, e.far.Path

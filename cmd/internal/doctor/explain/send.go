@@ -111,7 +111,7 @@ func (w *walk) watched() *statev1.Endpoint { return cmp.Or(w.gateway, w.to) }
 
 // fire sends a test packet while the node of the watched endpoint looks for it.
 func (w *walk) fire(ctx context.Context, probe *trace.Probe) *evidence {
-	p := *packetOfFlow(probe.Flow())
+	p := *probe.Flow().Packet()
 	e := &evidence{udp: p.Protocol == header.ProtoUDP, outside: outside(w.to), node: w.self(), client: w.container(w.from), source: p.Src}
 	var watching sync.WaitGroup
 	if !outside(w.watched()) && !w.silent && probe.Failed() == nil {
@@ -280,7 +280,7 @@ func (x *Explainer) Watches(ctx context.Context, req *peerv1.WatchRequest, seen 
 	case fate.Answered:
 		_, failing := track.Upstreams(ctx)
 		for _, f := range failing {
-			res.Upstreams = append(res.Upstreams, packetOfFlow(f).Bytes(0))
+			res.Upstreams = append(res.Upstreams, f.Packet().Bytes(0))
 		}
 	}
 	return seen(res)

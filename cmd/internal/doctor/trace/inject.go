@@ -21,7 +21,6 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/suppress"
 	"github.com/overlayd/overlayd/internal/kernel/nldump"
-	"github.com/overlayd/overlayd/vtep"
 )
 
 // entry returns the outer flow of a packet from elsewhere, and the device on which it would come in.
@@ -123,7 +122,7 @@ func frame(src, dst addr.MAC, ip []byte) []byte {
 
 // ipPacket builds a SYN, a ping of a size, or a datagram with a payload.
 func ipPacket(f Flow, payload []byte, size int) []byte {
-	p := vtep.Packet{Src: f.Src.Addr(), Dst: f.Dst.Addr(), Protocol: f.Protocol, SrcPort: f.Src.Port(), DstPort: f.Dst.Port()}
+	p := f.Packet()
 	start := rawip.HeaderLen(p.Dst)
 	switch f.Protocol {
 	case header.ProtoICMP:

@@ -10,6 +10,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/rawip"
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/vtep"
 )
 
 // Flow identifies the packets of one direction of a connection. A ping of either family has the protocol header.ProtoICMP, and
@@ -25,6 +26,11 @@ const protoNeighbor = 255
 func (f Flow) reverse() Flow { return Flow{f.Protocol, f.Dst, f.Src} }
 
 func (f Flow) valid() bool { return f.Dst.Addr().IsValid() }
+
+// Packet returns a packet of the flow.
+func (f Flow) Packet() *vtep.Packet {
+	return &vtep.Packet{Src: f.Src.Addr(), Dst: f.Dst.Addr(), Protocol: f.Protocol, SrcPort: f.Src.Port(), DstPort: f.Dst.Port()}
+}
 
 // endpoint formats one end of the flow.
 func (f Flow) endpoint(a netip.AddrPort) string {

@@ -8,7 +8,6 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/rawip"
 	"github.com/overlayd/overlayd/dataplane/header"
-	"github.com/overlayd/overlayd/vtep"
 )
 
 // synRounds is how many padded SYNs of each size are sent.
@@ -78,8 +77,7 @@ func (s *paddedSYN) send(size int) error {
 	if err := unix.Connect(s.raw, rawip.Sockaddr(netip.AddrPortFrom(dst.Addr(), 0))); err != nil {
 		return err
 	}
-	syn := vtep.Packet{Src: src.Addr(), Dst: dst.Addr(), Protocol: header.ProtoTCP, SrcPort: src.Port(), DstPort: dst.Port()}
-	_, err = unix.Write(s.raw, syn.Bytes(size)[rawip.HeaderLen(dst.Addr()):])
+	_, err = unix.Write(s.raw, s.flow.Packet().Bytes(size)[rawip.HeaderLen(dst.Addr()):])
 	return err
 }
 
