@@ -162,16 +162,12 @@ func neighbor(d *device, a netip.Addr) *netlink.Neigh {
 	return nil
 }
 
-func fdb(mac addr.MAC) []netlink.Neigh {
-	all, _ := nldump.Neighbors(0, unix.AF_BRIDGE) // fails without the bridge module
-	return slices.DeleteFunc(all, func(n netlink.Neigh) bool { return !bytes.Equal(n.HardwareAddr, mac[:]) })
-}
-
 func (s *scene) readBridge(bridge, in *device) {
 	b := &bridgeScene{device: bridge, in: in}
 	s.bridge = b
-	for _, n := range fdb(s.packet.dstMAC) {
-		if n.MasterIndex == bridge.Index && n.LinkIndex != bridge.Index {
+	entries, _ := nldump.Neighbors(0, unix.AF_BRIDGE) // fails without the bridge module
+	for _, n := range entries {
+		if bytes.Equal(n.HardwareAddr, s.packet.dstMAC[:]) && n.MasterIndex == bridge.Index && n.LinkIndex != bridge.Index {
 			b.out = s.place.devices[n.LinkIndex]
 		}
 	}
@@ -197,21 +193,21 @@ func (s *scene) readBridge(bridge, in *device) {
 func (s *scene) readTunnel(d *device) {
 	t := &tunnelScene{device: d}
 	s.tunnel = t
-	for _, mac := range []addr.MAC{s.packet.dstMAC, {}} { // the zero address is the default entry
-		for _, n := range fdb(mac) {
-			if n.LinkIndex == d.Index && n.IP != nil {
-				t.remotes = append(t.remotes, scan.Address(n.IP))
-			}
-		}
-		if len(t.remotes) > 0 {
-			break
-		}
-	}
-	entries, _ := nldump.Neighbors(d.Index, unix.AF_BRIDGE) // they only add details
+	remotes := map[string][]netip.Addr{}                    // by MAC address
+	entries, _ := nldump.Neighbors(d.Index, unix.AF_BRIDGE) // fails without the bridge module
 	for _, n := range entries {
-		if n.IP != nil && !slices.Contains(t.vteps, n.IP.String()) {
+		if n.IP == nil {
+			continue
+		}
+		mac := n.HardwareAddr.String()
+		remotes[mac] = append(remotes[mac], scan.Address(n.IP))
+		if !slices.Contains(t.vteps, n.IP.String()) {
 			t.vteps = append(t.vteps, n.IP.String())
 		}
+	}
+	t.remotes = remotes[s.packet.dstMAC.String()]
+	if t.remotes == nil {
+		t.remotes = remotes[addr.MAC{}.String()] // the zero address is the default entry
 	}
 	n := neighbor(d, s.packet.Dst.Addr())
 	t.proxied = n != nil && len(n.HardwareAddr) > 0
