@@ -207,8 +207,7 @@ func (t *Track) silent(f *Fate, s *scene) {
 		f.Located, f.End = true, t.at(s.place.Name, s.drops(cause.StepIgnoresARP, args))
 		return
 	}
-	f.Failed, f.End = true, t.at(s.place.Name, s.step(api.OutcomeUnknown, cause.StepServerSilent, args))
-	f.End.Reply = true
+	f.Failed, f.End = true, t.at(s.place.Name, verdict.OfReply(s.step(api.OutcomeUnknown, cause.StepServerSilent, args)))
 }
 
 // judgeReply decides about a reply that the client's socket did not get, or whose client is elsewhere.

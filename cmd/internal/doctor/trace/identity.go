@@ -77,8 +77,7 @@ func (t *Track) wrongSource(there, back leg) *overlaydv1.Step {
 	s := verdict.Drops(id, cause.Args{
 		"asked": sent.endpoint(sent.Dst), "address": sent.Dst.Addr(), "source": got.endpoint(got.Src), "host": place.isHost(),
 	})
-	s.Reply = true
-	return t.at(place.Name, s)
+	return t.at(place.Name, verdict.OfReply(s))
 }
 
 // handover returns the request as it leaves the first container that translates or forwards it, or nil.

@@ -50,8 +50,7 @@ func (o *Observer) Predict(f Flow, d *Datagram) *overlaydv1.Step {
 	outer, uplink, err := o.entry(f, d)
 	if err != nil {
 		s := verdict.Drops(cause.StepNoRouteBack, cause.Args{"error": err, "enter": ""})
-		s.Reply = true
-		return verdict.At(o.node, HostName, s)[0]
+		return verdict.At(o.node, HostName, verdict.OfReply(s))[0]
 	}
 	p := packet{Flow: f}
 	if d != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/kerneldrops"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/rawip"
 	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/internal/kernel/nsfile"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep/link"
 )
@@ -116,10 +117,9 @@ func (o *Observer) Blind() bool { return o.blind != nil }
 // place returns the watched namespace at a path.
 func (o *Observer) place(path string) (*Place, error) {
 	want := Place{Path: path}
-	var st unix.Stat_t
-	err := unix.Stat(want.file(), &st)
+	inode := nsfile.Inode(want.file())
 	for _, p := range o.places {
-		if p.Path == path || err == nil && p.inode == st.Ino {
+		if p.Path == path || p.inode == inode {
 			return p, nil
 		}
 	}

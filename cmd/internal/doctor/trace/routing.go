@@ -21,6 +21,7 @@ import (
 	"github.com/overlayd/overlayd/internal/kernel/nldump"
 	routes "github.com/overlayd/overlayd/internal/kernel/route"
 	"github.com/overlayd/overlayd/internal/kernel/sysctl"
+	"github.com/overlayd/overlayd/internal/text/portspec"
 )
 
 // RouteChoice is the route of a packet, and the reason for it.
@@ -268,19 +269,12 @@ func selector(r *netlink.Rule) string {
 		words = append(words, "ipproto "+cmp.Or(names[r.IPProto], fmt.Sprint(r.IPProto)))
 	}
 	if r.Sport != nil {
-		words = append(words, "sport "+portRange(r.Sport))
+		words = append(words, "sport "+portspec.Range{First: r.Sport.Start, Last: r.Sport.End}.String())
 	}
 	if r.Dport != nil {
-		words = append(words, "dport "+portRange(r.Dport))
+		words = append(words, "dport "+portspec.Range{First: r.Dport.Start, Last: r.Dport.End}.String())
 	}
 	return strings.Join(words, " ")
-}
-
-func portRange(r *netlink.RulePortRange) string {
-	if r.Start == r.End {
-		return fmt.Sprint(r.Start)
-	}
-	return fmt.Sprintf("%d-%d", r.Start, r.End)
 }
 
 // ip returns the command for the routes of the way's family.
