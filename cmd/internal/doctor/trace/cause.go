@@ -174,11 +174,10 @@ func (s *scene) noBridgePort(args cause.Args) *overlaydv1.Step {
 
 // tunnelArgs adds a VXLAN device to args, and the program that manages it. d may be nil.
 func tunnelArgs(d *device, args cause.Args) cause.Args {
-	if d == nil {
-		args["device"], args["enter"], args[d.manager()] = "DEVICE", "", true
-		return args
+	args["device"], args["enter"], args[d.manager()] = "DEVICE", "", true
+	if d != nil {
+		args["device"], args["enter"] = d.Name, d.place.command("")
 	}
-	args["device"], args["enter"], args[d.manager()] = d.Name, d.place.command(""), true
 	return args
 }
 

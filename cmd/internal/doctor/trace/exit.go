@@ -78,7 +78,7 @@ func (t *Track) noTrack(l leg) (rule *firewall.Rule) {
 	s := t.newScene(in.place, request, last.packet)
 	p := s.filtered()
 	p.In = in.Name
-	s.in(func() {
+	s.place.in(func() {
 		if rules, err := firewall.ReadLive(firewall.Filtering); err == nil { // they only add a reason
 			rule = rules.Through(p, firewall.Prerouting).NoTrack
 		}

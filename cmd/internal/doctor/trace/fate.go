@@ -113,21 +113,20 @@ func (t *Track) judgeAnswered(f *Fate) {
 	if t.judgeHandshake(f) {
 		return
 	}
+	if there := t.requests(); len(there) == 0 || there[0].count == 1 { // the first attempt has passed
+		return
+	}
 	for _, p := range t.observer.places {
 		d := cmp.Or(t.dropOf(p, request, f.Request), t.dropOf(p, reply, t.flow.reverse()))
-		if d != nil && d.Reason != "OTHERHOST" && !kerneldrops.Explain(d.Reason, d.Function).Harmless && t.requests().repeated() {
+		if d != nil && isLoss(d) {
 			s := verdict.Warns(cause.StepFirstDropped, cause.Args{"meaning": kerneldrops.Explain(d.Reason, d.Function).Text})
 			s.Reason += (&scene{drop: d}).evidence()
 			s.KernelReason, f.Path = d.Reason, append(f.Path, t.at(p.Name, s))
 			return
 		}
 	}
-	if t.requests().repeated() {
-		f.Path = append(f.Path, t.at(t.origin.Name, verdict.Warns(cause.StepFirstDropped, nil)))
-	}
+	f.Path = append(f.Path, t.at(t.origin.Name, verdict.Warns(cause.StepFirstDropped, nil)))
 }
-
-func (l leg) repeated() bool { return len(l) > 0 && l[0].count > 1 }
 
 // judgeHandshake reports whether the client's ACK is dropped. The client then has a connection, and the server has none.
 func (t *Track) judgeHandshake(f *Fate) bool {

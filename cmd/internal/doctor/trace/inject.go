@@ -58,7 +58,8 @@ func (o *Observer) Predict(f Flow, d *Datagram) *overlaydv1.Step {
 	}
 	s := (&Track{observer: o}).newScene(o.places[0], request, p)
 	s.traced, s.seen = false, &sighting{device: uplink, addressed: true}
-	step := s.in(func() { s.readStack(uplink, netip.AddrPort{}) }).cause()
+	s.place.in(func() { s.readStack(uplink, netip.AddrPort{}) })
+	step := s.cause()
 	if step == nil || d != nil && !cause.HasCheck(step, cause.CheckFirewall, cause.CheckRPFilter) {
 		return nil
 	}

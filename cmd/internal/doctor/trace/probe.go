@@ -257,11 +257,8 @@ func expectsReply(f Flow) bool { return f.Protocol != header.ProtoUDP || f.Dst.P
 // lost reports whether the kernel has dropped the request or the reply, in a way that healthy hosts do not.
 func (t *Track) lost() bool {
 	return slices.ContainsFunc(t.drops, func(d kerneldrops.Drop) bool {
-		if d.Reason == "OTHERHOST" || kerneldrops.Explain(d.Reason, d.Function).Harmless {
-			return false
-		}
-		ofConnection := t.isOf(d, request, t.flow) || t.isOf(d, reply, t.flow.reverse())
-		return ofConnection && slices.ContainsFunc(t.observer.places, func(p *Place) bool { return p.inode == d.Namespace })
+		watched := slices.ContainsFunc(t.observer.places, func(p *Place) bool { return p.inode == d.Namespace })
+		return watched && isLoss(&d) && (t.isOf(d, request, t.flow) || t.isOf(d, reply, t.flow.reverse()))
 	})
 }
 

@@ -23,7 +23,7 @@ import (
 	"github.com/overlayd/overlayd/internal/netfilter/firewall"
 )
 
-// scene is the state of the kernel around the place where a packet was last seen.
+// scene is the state of the kernel around the place where a packet was last seen. A namespace that has gone leaves it empty.
 type scene struct {
 	place   *Place
 	what    string // names the packet, such as "the reply"

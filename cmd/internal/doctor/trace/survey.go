@@ -36,12 +36,6 @@ func (t *Track) newScene(p *Place, r role, of packet) *scene {
 	return s
 }
 
-// in reads the kernel in the scene's place. A namespace that has gone leaves the scene empty.
-func (s *scene) in(read func()) *scene {
-	s.place.in(read)
-	return s
-}
-
 func (t *Track) dropOf(p *Place, r role, f Flow) *kerneldrops.Drop {
 	return t.dropIn(p, func(d kerneldrops.Drop) bool { return t.isOf(d, r, f) })
 }
@@ -60,7 +54,8 @@ func (t *Track) outerDrop(p *Place, f Flow) *kerneldrops.Drop {
 func (t *Track) surveyStart(p *Place, r role, f Flow, failed error) *scene {
 	s := t.newScene(p, r, packet{Flow: f})
 	s.failed, s.drop = failed, t.dropOf(p, r, f)
-	return s.in(func() { s.readStack(nil, netip.AddrPort{}) })
+	p.in(func() { s.readStack(nil, netip.AddrPort{}) })
+	return s
 }
 
 // survey examines the place at which a leg ends.
@@ -80,11 +75,12 @@ func (t *Track) survey(l leg) *scene {
 		t.surveyReceived(s)
 	// In the other cases, the packet was last seen as a device sent it.
 	case d.VXLAN != nil:
-		return t.surveyTunnel(s.in(func() { s.readTunnel(d) }))
+		s.place.in(func() { s.readTunnel(d) })
+		return t.surveyTunnel(s)
 	case last.outer.valid():
 		s.drop = t.outerDrop(d.place, last.outer)
 	case d.Kind == "bridge":
-		s.in(func() { s.readBridge(d, l.entryPort(cmp.Or(d.bridge, d))) })
+		s.place.in(func() { s.readBridge(d, l.entryPort(d)) })
 	case d.peer != nil:
 		s.drop = cmp.Or(s.drop, t.dropOf(d.peer.place, last.role, last.Flow))
 	}
@@ -111,7 +107,7 @@ func (t *Track) surveyReceivedDatagram(s *scene) {
 	last, d := s.seen, s.seen.device
 	innerDrop := s.drop
 	s.drop = t.outerDrop(d.place, last.outer)
-	s.in(func() { s.readStack(cmp.Or(d.bridge, d), netip.AddrPort{}) })
+	s.place.in(func() { s.readStack(cmp.Or(d.bridge, d), netip.AddrPort{}) })
 	isVXLAN := func(d *device) bool { return d.VXLAN != nil }
 	for _, p := range t.observer.places {
 		if p == d.place || slices.ContainsFunc(p.sorted(), isVXLAN) {
@@ -129,7 +125,7 @@ func (t *Track) surveyReceived(s *scene) {
 	if asked != nil && last.role == reply && !t.hasResent(d.place) {
 		client = asked.Src
 	}
-	s.in(func() {
+	s.place.in(func() {
 		if d.bridge == nil {
 			s.readStack(d, client)
 			return
@@ -180,7 +176,7 @@ func (t *Track) surveyTunnel(inner *scene) *scene {
 	if s.drop != nil {
 		s.flow.Src = netip.AddrPortFrom(s.drop.Source, s.drop.SourcePort)
 	}
-	s.in(func() { s.readStack(nil, netip.AddrPort{}) })
+	s.place.in(func() { s.readStack(nil, netip.AddrPort{}) })
 	s.drop, s.via = cmp.Or(s.drop, inner.drop), d
 	return s
 }

@@ -197,6 +197,11 @@ func incidental(d kerneldrops.Drop) bool {
 	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(function, prefix) })
 }
 
+// isLoss reports whether a drop is of a kind that healthy hosts do not have.
+func isLoss(d *kerneldrops.Drop) bool {
+	return d.Reason != "OTHERHOST" && !kerneldrops.Explain(d.Reason, d.Function).Harmless
+}
+
 // isOf reports whether a drop is that of a packet with a role. f is its flow where it was last seen. NAT may have changed it since.
 func (t *Track) isOf(d kerneldrops.Drop, r role, f Flow) bool {
 	protocol := d.Protocol
