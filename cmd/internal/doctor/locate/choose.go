@@ -74,7 +74,7 @@ func spread(all, traced []*facts.Attempts) {
 			continue
 		}
 		i := slices.IndexFunc(traced, func(t *facts.Attempts) bool { return pathOf(t) == pathOf(a) })
-		if i < 0 && !slices.ContainsFunc(traced, func(t *facts.Attempts) bool { return t == a }) {
+		if i < 0 {
 			i = slices.IndexFunc(traced, func(t *facts.Attempts) bool { return standsFor(t, a) })
 		}
 		if i >= 0 {
