@@ -201,10 +201,9 @@ var _ = register([]Entry{
 			"[floating:see the log of the program that manages this floating address, such as keepalived]",
 	},
 	{
-		ID:       StepMACChanged,
-		Decision: "the container does not take it",
-		Reason:   "its interface {device} has the MAC address {wrong} in place of {mac}",
-		Fix:      "run `{enter}ip link set {$device} address {mac}`",
+		ID:     StepMACChanged,
+		Reason: "its interface {device} has the MAC address {wrong} in place of {mac}",
+		Fix:    "run `{enter}ip link set {$device} address {mac}`",
 	},
 	{
 		ID:        StepNoGateway,

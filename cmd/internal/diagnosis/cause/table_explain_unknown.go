@@ -144,9 +144,8 @@ var _ = register([]Entry{
 		Fix:       "run `tcpdump -ni any host {source}` on {destination} while the client tries",
 	},
 	{
-		ID:        StepReplyUnseen,
-		StepCheck: CheckAnswer,
-		Decision:  "the reply leaves by {device}, and is not seen on the host",
+		ID:       StepReplyUnseen,
+		Decision: "the reply leaves by {device}, and is not seen on the host",
 		Reason: "the request was seen there" +
 			"[wrong:; it came from the MAC address {mac}, and the reply goes to {wrong}]",
 		Fix: "see `{enter}ip neigh` and `{enter}ip route`, and the network behind {device}",

@@ -8,10 +8,8 @@ const (
 
 var _ = register([]Entry{
 	{
-		ID:       NATFilter,
-		Severity: loss,
-		Problem:  "a firewall admits only replies to it: it calls a manager from {source}, and the manager cannot connect to it",
-		Effect:   cutOff,
+		ID:      NATFilter,
+		Problem: "a firewall admits only replies to it: it calls a manager from {source}, and the manager cannot connect to it",
 		Fix: "open UDP port {port}, TCP port {control_port}, and port {gossip_port} for both towards that host; " +
 			"or if it is a worker, run `overlayctl node update --behind-nat` there",
 	},
