@@ -136,7 +136,7 @@ func (c *scene) reportHop(h nextHop, b batch) {
 // overlayOf returns the overlay network of Docker to which a device of the scene's container leads, or nil.
 func (c *scene) overlayOf(device int) *facts.Namespace {
 	if l := c.in.Link(device); l != nil {
-		if n := c.ByInode()[l.Peer.Namespace]; n != nil && n.SwarmTunnel() != nil {
+		if n := c.byInode[l.Peer.Namespace]; n != nil && n.SwarmTunnel() != nil {
 			return n
 		}
 	}

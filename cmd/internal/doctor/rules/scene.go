@@ -32,6 +32,7 @@ type scene struct {
 	in         *facts.Namespace
 	host       bool
 	drops      []*facts.KernelDrop // those that the rule claims
+	byInode    map[uint64]*facts.Namespace
 	containers map[netip.Addr]*facts.Namespace
 	r          *report
 }
@@ -61,7 +62,7 @@ func scenes(claim func(*facts.KernelDrop) bool, apply func(*scene)) func(*facts.
 			if n == nil || n.Changing && n.Role == facts.Container {
 				continue
 			}
-			c := &scene{Snapshot: s, Losses: losses, in: n, host: n.Role == facts.Host, containers: containers, r: r}
+			c := &scene{Snapshot: s, Losses: losses, in: n, host: n.Role == facts.Host, byInode: byInode, containers: containers, r: r}
 			if claim != nil {
 				c.drops = c.claimedDrops(claim)
 			}

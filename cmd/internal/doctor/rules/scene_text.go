@@ -41,10 +41,8 @@ func (c *scene) on(index int) string {
 	if l == nil {
 		return "its interface"
 	}
-	for _, n := range c.Inner {
-		if n.Inode == l.Peer.Namespace && n.Role == facts.Container {
-			return l.Name + ", the veth of " + c.title(n) + ","
-		}
+	if n := c.byInode[l.Peer.Namespace]; n != nil && n.Role == facts.Container {
+		return l.Name + ", the veth of " + c.title(n) + ","
 	}
 	return l.Name
 }

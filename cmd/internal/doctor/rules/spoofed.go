@@ -24,8 +24,7 @@ func spoofed(c *scene) {
 	if !slices.ContainsFunc(c.Daemon.Drops, func(d facts.Drop) bool { return d.Network == c.in.Name && d.Reason == spoofing }) {
 		return
 	}
-	byInode := c.ByInode()
-	for from, b := range batches(c, 3, func(d *facts.KernelDrop) *facts.Namespace { return c.spoofer(d, byInode) }) {
+	for from, b := range batches(c, 3, c.spoofer) {
 		if c.age(b) <= freshFor && !c.known(cause.SourceIPSpoofed, b) { // the guard does what it should, so it is no loss
 			c.add(api.WeightRisk, cause.SourceIPSpoofed.With(args{"container": c.title(from), "address": b[0].Source}), b, from.Name)
 		}
@@ -33,12 +32,12 @@ func spoofed(c *scene) {
 }
 
 // spoofer returns the container that has sent a dropped packet from an address that is not registered for it, or nil.
-func (c *scene) spoofer(d *facts.KernelDrop, byInode map[uint64]*facts.Namespace) *facts.Namespace {
+func (c *scene) spoofer(d *facts.KernelDrop) *facts.Namespace {
 	port := c.in.Link(d.Device)
 	if port == nil || d.EtherType == unix.ETH_P_ARP || !d.Source.IsGlobalUnicast() {
 		return nil
 	}
-	from := byInode[port.Peer.Namespace]
+	from := c.byInode[port.Peer.Namespace]
 	end := from.Link(port.Peer.Index)
 	if end == nil || from.Role != facts.Container || from.Changing {
 		return nil

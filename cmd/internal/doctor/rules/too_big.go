@@ -18,8 +18,7 @@ var _ = onLosses(func(d *facts.KernelDrop) bool {
 // tooBig reports packets above the MTU of a device. A router tells the sender, so only repeated drops there are a fault. Bridges
 // and veths tell nobody.
 func tooBig(c *scene) {
-	byInode := c.ByInode()
-	for n, b := range batches(c, 2, func(d *facts.KernelDrop) narrowDevice { return c.tooNarrowFor(d, byInode) }) {
+	for n, b := range batches(c, 2, c.tooNarrowFor) {
 		if c.follows(cause.TooBig, b, cause.ContainerMTU, cause.TooWideBridge, cause.TooWide) {
 			continue
 		}
@@ -48,7 +47,7 @@ type narrowDevice struct {
 }
 
 // tooNarrowFor returns the device that has caused a drop, or the zero value if the drop shows no fault.
-func (c *scene) tooNarrowFor(d *facts.KernelDrop, byInode map[uint64]*facts.Namespace) narrowDevice {
+func (c *scene) tooNarrowFor(d *facts.KernelDrop) narrowDevice {
 	if c.own(d) { // the probes of the path MTU
 		return narrowDevice{}
 	}
@@ -62,7 +61,7 @@ func (c *scene) tooNarrowFor(d *facts.KernelDrop, byInode map[uint64]*facts.Name
 	}
 	n := narrowDevice{in: c.in, link: c.in.Link(d.Device)}
 	if n.link != nil && !strings.Contains(d.Function, "br_") { // a veth checks the MTU of its other end
-		n.in = byInode[n.link.Peer.Namespace]
+		n.in = c.byInode[n.link.Peer.Namespace]
 		n.link = n.in.Link(n.link.Peer.Index)
 	}
 	if n.link == nil || d.Length <= n.link.MTU+header.EthernetLen+header.VLANLen { // the device was down, or its MTU has been raised
