@@ -322,14 +322,10 @@ func (c *scene) locates(f *overlaydv1.Finding, b batch) (found bool) {
 
 // peerOf returns the peer of overlayd that has sent a packet or should get it, or the invalid address.
 func (c *scene) peerOf(d *facts.KernelDrop) netip.Addr {
-	return cmp.Or(c.peer(d.Source), c.peer(d.Destination))
-}
-
-func (c *scene) peer(a netip.Addr) netip.Addr {
 	if !c.host {
 		return netip.Addr{}
 	}
-	return peerAt(c.Daemon, a)
+	return cmp.Or(peerAt(c.Daemon, d.Source), peerAt(c.Daemon, d.Destination))
 }
 
 // peerAt returns the peer that has an address, or the invalid address. d may be nil.

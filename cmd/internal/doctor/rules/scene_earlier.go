@@ -13,9 +13,6 @@ import (
 // subjects returns the scene's container, and the addresses and containers of the largest flows.
 func (c *scene) subjects(b batch) (out []string) {
 	const flows = 8
-	if c.in.Role == facts.Container {
-		out = append(out, c.in.Name)
-	}
 	for _, l := range c.in.Links {
 		if a := l.Address(); a.IsValid() && c.in.Role == facts.Container {
 			out = append(out, a.Addr().String())
@@ -32,8 +29,11 @@ func (c *scene) subjects(b batch) (out []string) {
 	return slices.Compact(out)
 }
 
-// containersOf returns the names of this host's containers that have sent some packets, or should get them.
+// containersOf returns the names of the scene's container, and of this host's containers that have sent some packets or should get them.
 func (c *scene) containersOf(b batch) (names []string) {
+	if c.in.Role == facts.Container {
+		names = append(names, c.in.Name)
+	}
 	for _, d := range b {
 		for _, n := range []*facts.Namespace{c.containers[d.Source], c.containers[d.Destination]} {
 			if n != nil {
@@ -48,9 +48,6 @@ func (c *scene) containersOf(b batch) (names []string) {
 // then lists effect as its consequence.
 func (c *scene) earlier(effect cause.Checker, b batch) *overlaydv1.Finding {
 	names := c.containersOf(b)
-	if c.in.Role == facts.Container {
-		names = append(names, c.in.Name)
-	}
 	for _, f := range c.r.Findings {
 		ofContainer := cause.CheckOf(f).OfContainer() && !cause.HasCheck(f, cause.ContainerMTU) && about(f, names...)
 		ofNetwork := cause.HasCheck(f, cause.Network) && c.in.Managed
