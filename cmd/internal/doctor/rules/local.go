@@ -53,6 +53,10 @@ type service struct {
 	Untracked bool // it is the VXLAN port, whose packets bypass conntrack if the firewall wants that
 }
 
+func vxlanService(port uint16) service {
+	return service{Protocol: "udp", Number: port, Untracked: true}
+}
+
 // filter returns what the firewall does with packets to the port on this host, and to that of the peer.
 func (l *local) filter(e ends, port service) (both [2]firewall.Result) {
 	if l.rules == nil || !e.Local.IsValid() {
@@ -80,7 +84,7 @@ func (l *local) closed(id cause.ID, e ends, ports ...service) cause.Cause {
 			if r.Dropped {
 				return id.With(args{
 					"outgoing": i == 1, "protocol": strings.ToUpper(port.Protocol), "port": port.Number, "rule": r.Rule,
-					"commands": l.open("dropped", func(r firewall.Result) bool { return r.Dropped }, ports...),
+					"commands": l.open(id, func(r firewall.Result) bool { return r.Dropped }, ports...),
 				})
 			}
 		}
@@ -89,13 +93,13 @@ func (l *local) closed(id cause.ID, e ends, ports ...service) cause.Cause {
 }
 
 // open returns the fix that accepts the ports for each peer whose packets are blocked, and for no other address. Every link asks for
-// the same fix, so it is cached. kind stands for the function blocked in the key of the cache.
-func (l *local) open(kind string, blocked func(firewall.Result) bool, ports ...service) fix.Fix {
-	key := fmt.Sprint(kind, ports)
+// the same fix, so it is cached. id stands for the function blocked in the key of the cache.
+func (l *local) open(id cause.ID, blocked func(firewall.Result) bool, ports ...service) fix.Fix {
+	key := fmt.Sprint(id, ports)
 	if f, known := l.fixes[key]; known {
 		return f
 	}
-	var blockers ordered[firewall.Rule, need] // only the position of a rule is set
+	var needs ordered[opening, netip.Addr]
 	for _, port := range ports {
 		for _, p := range l.peers {
 			if !p.Node && !port.Untracked { // a VTEP that is no node needs only the VXLAN port
@@ -104,74 +108,64 @@ func (l *local) open(kind string, blocked func(firewall.Result) bool, ports ...s
 			for direction, r := range l.filter(p.ends, port) {
 				if blocked(r) {
 					position := firewall.Rule{Base: r.Rule.Base, Chain: r.Rule.Chain, Number: r.Rule.Number}
-					blockers.add(position, need{opening{port: port, outgoing: direction == 1, device: p.Device}, p.Remote})
+					needs.add(opening{blocker: position, port: port, outgoing: direction == 1, device: p.Device}, p.Remote)
 				}
 			}
 		}
 	}
+	var accept ordered[firewall.Rule, fix.Rule]
+	for o, peers := range needs.all {
+		accept.add(o.blocker, o.acceptRule(peers))
+	}
 	// An insertion renumbers the rules behind it, so the fix begins with the last rule.
-	slices.SortStableFunc(blockers.keys, func(a, b firewall.Rule) int { return b.Number - a.Number })
+	slices.SortStableFunc(accept.keys, func(a, b firewall.Rule) int { return b.Number - a.Number })
 	var f fix.Fix
-	for rule, needs := range blockers.all {
-		f = f.And(fix.At(rule).Allow(l.Files, acceptRules(needs)...))
+	for blocker, rules := range accept.all {
+		f = f.And(fix.At(blocker).Allow(l.Files, rules...))
 	}
 	l.fixes[key] = f
 	return f
 }
 
-// opening is a port that must be accepted in one direction on one device.
+// opening is a port that must be accepted ahead of one rule, in one direction on one device.
 type opening struct {
+	blocker  firewall.Rule // only its position is set
 	port     service
 	outgoing bool
 	device   string
 }
 
-// need is an opening for one peer.
-type need struct {
-	opening
-	peer netip.Addr
-}
-
-// acceptRules returns one rule for each opening, limited to the addresses of its peers.
-func acceptRules(needs []need) (rules []fix.Rule) {
-	var peers ordered[opening, netip.Addr]
-	for _, n := range needs {
-		peers.add(n.opening, n.peer)
+// acceptRule returns the rule for the opening, limited to the addresses of its peers.
+func (o opening) acceptRule(peers []netip.Addr) fix.Rule {
+	r := fix.Rule{Protocol: o.port.Protocol, Port: o.port.Number, Via: o.device}
+	if o.outgoing {
+		r.Dst = fix.Hosts(peers)
+	} else {
+		r.Src = fix.Hosts(peers)
 	}
-	for o, addresses := range peers.all {
-		r := fix.Rule{Protocol: o.port.Protocol, Port: o.port.Number, Via: o.device}
-		if o.outgoing {
-			r.Dst = fix.Hosts(addresses)
-		} else {
-			r.Src = fix.Hosts(addresses)
-		}
-		rules = append(rules, r)
-	}
-	return rules
+	return r
 }
 
 func byChance(r firewall.Result) bool { return r.Unsure && r.Rule.Random }
 func byLength(r firewall.Result) bool { return r.Unsure && r.Rule.Sized }
 
-// lossy names a rule or a qdisc that drops some VXLAN datagrams.
-func (l *local) lossy(e ends, port uint16) cause.Cause {
-	for _, r := range l.filter(e, service{"udp", port, true}) {
-		if byChance(r) {
-			return cause.PathLossFirewall.With(args{"rule": r.Rule, "commands": l.open("lossy", byChance, service{"udp", port, true})})
+// selective names a rule that drops only some VXLAN datagrams, as byChance or byLength tells.
+func (l *local) selective(id cause.ID, drops func(firewall.Result) bool, e ends, port uint16) cause.Cause {
+	for _, r := range l.filter(e, vxlanService(port)) {
+		if drops(r) {
+			return id.With(args{"rule": r.Rule, "commands": l.open(id, drops, vxlanService(port))})
 		}
-	}
-	if device := l.Host.Named(e.Device); device != nil && device.Shaper.Drops > 0 {
-		return cause.PathLossQdisc.With(args{"qdisc": device.Shaper.Kind, "device": e.Device, "drops": device.Shaper.Drops})
 	}
 	return cause.Cause{}
 }
 
-// sized names a rule that drops VXLAN datagrams by their length.
-func (l *local) sized(e ends, port uint16) cause.Cause {
-	for _, r := range l.filter(e, service{"udp", port, true}) {
-		if byLength(r) {
-			return cause.ICMPFilteredFirewall.With(args{"rule": r.Rule, "commands": l.open("sized", byLength, service{"udp", port, true})})
-		}
+// lossy names a rule or a qdisc that drops some VXLAN datagrams.
+func (l *local) lossy(e ends, port uint16) cause.Cause {
+	if found := l.selective(cause.PathLossFirewall, byChance, e, port); found.Found() {
+		return found
+	}
+	if device := l.Host.Named(e.Device); device != nil && device.Shaper.Drops > 0 {
+		return cause.PathLossQdisc.With(args{"qdisc": device.Shaper.Kind, "device": e.Device, "drops": device.Shaper.Drops})
 	}
 	return cause.Cause{}
 }

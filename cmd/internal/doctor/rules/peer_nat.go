@@ -74,7 +74,7 @@ func (l *link) overTLS() {
 	if !inUse || udpAnswers {
 		return
 	}
-	vxlan := service{Protocol: "udp", Number: l.daemon.Port, Untracked: true}
+	vxlan := vxlanService(l.daemon.Port)
 	const outgoing = 1
 	// Through NAT, replies pass a firewall that drops new packets.
 	if !l.behindNAT() && (!l.crossesNAT() || l.local.filter(l.ends(), vxlan)[outgoing].Dropped) {

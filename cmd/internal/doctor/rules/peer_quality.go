@@ -63,7 +63,7 @@ func (l *link) tests() {
 
 // sized looks for a local rule that explains why large packets are lost.
 func (l *link) sized() {
-	l.add(merge.LocalSize, l.local.sized(l.ends(), l.daemon.Port))
+	l.add(merge.LocalSize, l.local.selective(cause.ICMPFilteredFirewall, byLength, l.ends(), l.daemon.Port))
 }
 
 // detour finds a peer on the same subnet that is reached through a router. With NAT in between, equal subnets may be at different sites.

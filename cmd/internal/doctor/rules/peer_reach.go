@@ -93,7 +93,7 @@ func (l *link) localCause(unreachable, alive bool) bool {
 		found = l.local.route(l.ends(), l.daemon.Addresses)
 	}
 	if unreachable && !found.Found() {
-		ports := []service{{Protocol: "udp", Number: l.daemon.Port, Untracked: true}}
+		ports := []service{vxlanService(l.daemon.Port)}
 		found = l.local.closed(cause.VXLANPortFirewall, l.ends(), ports...)
 		if found.Found() && l.node.Name != "" { // one fix opens all that a node needs
 			found = l.local.closed(cause.VXLANPortFirewall, l.ends(), append(ports, l.controlPorts()...)...)

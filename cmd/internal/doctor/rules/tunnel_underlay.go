@@ -105,7 +105,7 @@ var tunnelCauses = []cause.Checker{
 func remoteFault(own *local, t tunnel, a netip.Addr, silent bool) cause.Cause {
 	remote, port := own.Remotes[a], t.VXLAN.Port
 	e := ends{cmp.Or(remote.Route.Src, t.VXLAN.Local), a, remote.Route.Device}
-	if found := own.closed(cause.VXLANPortFirewall, e, service{"udp", port, true}); found.Found() {
+	if found := own.closed(cause.VXLANPortFirewall, e, vxlanService(port)); found.Found() {
 		return found
 	}
 	if found := own.ipsec(e, port); found.Found() {
