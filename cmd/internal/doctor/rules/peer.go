@@ -101,6 +101,13 @@ func (l *link) add(kind string, found cause.Cause) {
 	})
 }
 
+// answersBy reports whether the peer answers on a candidate of some kind.
+func (l *link) answersBy(kind func(vtep.CandidateStatus) bool) bool {
+	return slices.ContainsFunc(l.path.Candidates, func(c vtep.CandidateStatus) bool { return kind(c) && isReachable(c) })
+}
+
+func isReachable(c vtep.CandidateStatus) bool { return c.State == pathmtu.StateReachable.String() }
+
 func (l *link) has(state pathmtu.State) bool {
 	return slices.ContainsFunc(l.path.Candidates, func(c vtep.CandidateStatus) bool { return c.State == state.String() })
 }

@@ -2,7 +2,6 @@ package rules
 
 import (
 	"net/netip"
-	"slices"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
@@ -52,9 +51,7 @@ func (l *link) reachBehindNAT(alive bool) {
 // relay is a TLS connection, that has a finding of its own.
 func (l *link) relayed() {
 	p := &l.path
-	directAnswers := slices.ContainsFunc(p.Candidates, func(c vtep.CandidateStatus) bool {
-		return !c.Relay.IsValid() && c.State == pathmtu.StateReachable.String()
-	})
+	directAnswers := l.answersBy(func(c vtep.CandidateStatus) bool { return !c.Relay.IsValid() })
 	bothBehindNAT := l.behindNAT() && p.Port != 0
 	if !p.Relay.IsValid() || p.TLS || !l.has(pathmtu.StateReachable) || directAnswers || bothBehindNAT {
 		return
@@ -64,14 +61,8 @@ func (l *link) relayed() {
 
 // overTLS reports that a TLS connection between a node and a hub hides a blocked UDP port.
 func (l *link) overTLS() {
-	p := &l.path
-	inUse := slices.ContainsFunc(p.Candidates, func(c vtep.CandidateStatus) bool {
-		return c.Chosen && c.Origin == pathmtu.OriginTLS.String() && c.State == pathmtu.StateReachable.String()
-	})
-	udpAnswers := slices.ContainsFunc(p.Candidates, func(c vtep.CandidateStatus) bool {
-		return isDirectUDP(c) && c.State == pathmtu.StateReachable.String()
-	})
-	if !inUse || udpAnswers {
+	inUse := l.answersBy(func(c vtep.CandidateStatus) bool { return c.Chosen && c.Origin == pathmtu.OriginTLS.String() })
+	if !inUse || l.answersBy(isDirectUDP) {
 		return
 	}
 	vxlan := vxlanService(l.daemon.Port)
@@ -91,7 +82,7 @@ func isDirectUDP(c vtep.CandidateStatus) bool {
 // 1:1 NAT it would answer.
 func natRouter(p vtep.PathStatus) (router netip.Addr) {
 	for _, c := range p.Candidates {
-		if c.State == pathmtu.StateReachable.String() {
+		if isReachable(c) {
 			return netip.Addr{}
 		}
 		if c.Origin == pathmtu.OriginObserved.String() && c.State == pathmtu.StateUnanswered.String() {

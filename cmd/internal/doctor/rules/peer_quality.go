@@ -88,9 +88,7 @@ func (l *link) detour() {
 // size finds a path that is narrower than its device.
 func (l *link) size() {
 	p := &l.path
-	at := slices.IndexFunc(p.Candidates, func(c vtep.CandidateStatus) bool {
-		return c.Chosen && c.State == pathmtu.StateReachable.String()
-	})
+	at := slices.IndexFunc(p.Candidates, func(c vtep.CandidateStatus) bool { return c.Chosen && isReachable(c) })
 	if at < 0 || !p.Settled || p.Learned != vtep.LearnedProbe || int(p.PathMTU) >= int(p.UnderlayMTU) {
 		return
 	}

@@ -31,7 +31,7 @@ func lostLastResort(c vtep.CandidateStatus) bool {
 // allAre reports whether all candidates are in a state. A relay or a TLS connection counts only if it reaches the peer.
 func allAre(all []vtep.CandidateStatus, state pathmtu.State) bool {
 	return len(all) > 0 && !slices.ContainsFunc(all, func(c vtep.CandidateStatus) bool {
-		counts := isDirectUDP(c) || c.State == pathmtu.StateReachable.String()
+		counts := isDirectUDP(c) || isReachable(c)
 		return counts && c.State != state.String()
 	})
 }
