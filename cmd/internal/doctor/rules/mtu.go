@@ -56,6 +56,8 @@ type sizes struct {
 	named  *facts.Path // the narrowest path that the user has named; nil = none is narrower than its device
 	narrow *facts.Path // the same among the paths to remote VTEPs too
 	found  map[limit]*oversize
+
+	protected int // the path MTU of `overlayctl docker protect`, or 0
 }
 
 // tooWide reports one finding for each uplink or path, with all devices that are too large for it.
@@ -65,6 +67,7 @@ func tooWide(snapshot *facts.Snapshot, r *report) {
 	var probed map[netip.Addr]facts.Measured
 	if s.Daemon != nil {
 		probed = facts.Probed(s.Daemon.Paths)
+		s.protected = s.Daemon.Protected
 	}
 	for _, a := range slices.SortedFunc(maps.Keys(s.Remotes), netip.Addr.Compare) {
 		p := facts.Path{Name: a.String(), Address: a, Remote: *s.Remotes[a]}
@@ -82,8 +85,8 @@ func tooWide(snapshot *facts.Snapshot, r *report) {
 	s.overlays(r)
 	s.bridges()
 	inSwarm := func(o *oversize) bool { return o.swarm }
-	if size := s.protected(); size > 0 && !slices.ContainsFunc(slices.Collect(maps.Values(s.found)), inSwarm) {
-		r.note("`overlayctl docker protect` keeps Docker's networks within the path MTU of %d bytes.", size)
+	if s.protected > 0 && !slices.ContainsFunc(slices.Collect(maps.Values(s.found)), inSwarm) {
+		r.note("`overlayctl docker protect` keeps Docker's networks within the path MTU of %d bytes.", s.protected)
 	}
 	if s.named != nil {
 		s.under(limit{s.named.Route.Device, s.named.Carries.Size}, nil)
@@ -135,8 +138,8 @@ func (s *sizes) report(r *report, l limit, o *oversize) {
 	f := r.add(id.With(a).With(args{
 		"commands":    fix.Fix{Commands: o.commands}.And(fix.Fix{Commands: o.lasting.Commands}),
 		"settings":    strings.Join(o.lasting.Notes, "; "),
-		"protected":   o.swarm && s.protected() > 0,
-		"unprotected": o.swarm && s.protected() == 0,
+		"protected":   o.swarm && s.protected > 0,
+		"unprotected": o.swarm && s.protected == 0,
 		"unused":      unused,
 	}))
 	if unused {
@@ -197,14 +200,15 @@ func bridged(bridge *facts.Link) firewall.Packet {
 
 func (s *sizes) bridges() {
 	size, o := s.under(s.uplink, s.named)
+	daemonCanClamp := s.Daemon != nil && s.uplink.size <= size
 	for _, b := range s.Host.Sites() {
-		byDaemon := s.Daemon != nil && slices.Contains(s.Daemon.Clamped, b.Device) && s.uplink.size <= size
+		byDaemon := daemonCanClamp && slices.Contains(s.Daemon.Clamped, b.Device)
 		if size == 0 || b.MTU <= size || byDaemon || clamped(&s.Host, b.Egress(s.uplink.device), size, s.uplink.size) {
 			continue
 		}
 		in, out := clamp("-i", b.Device, b.Six(), size), clamp("-o", b.Device, b.Six(), size)
 		lasting := setting(b.Device, size, keep(s.Snapshot, in).And(keep(s.Snapshot, out)))
-		if pattern := strings.Replace(b.Device, "cali+", "cali*", 1); s.Daemon != nil && s.uplink.size <= size {
+		if pattern := strings.Replace(b.Device, "cali+", "cali*", 1); daemonCanClamp {
 			lasting = advice("start overlayd with `--clamp-mss %s`, or set clamp_mss: [%s] in its configuration",
 				printable.Shell(pattern), pattern)
 		}
@@ -258,11 +262,15 @@ func (s *sizes) underlayOf(l *facts.Link) limit {
 	if l.VXLAN == nil {
 		return s.uplink
 	}
-	parent := s.Host.Link(l.VXLAN.Lower)
-	if parent == nil || parent.Name == s.uplink.device {
+	return s.limitOf(s.Host.Link(l.VXLAN.Lower))
+}
+
+// limitOf returns the limit of a device. nil stands for the uplink, whose route may have a lower MTU than the device.
+func (s *sizes) limitOf(device *facts.Link) limit {
+	if device == nil || device.Name == s.uplink.device {
 		return s.uplink
 	}
-	return limit{parent.Name, parent.MTU}
+	return limit{device.Name, device.MTU}
 }
 
 // bridgeCommands clamps the connections between the ports of a bridge.
@@ -305,15 +313,9 @@ func (s *sizes) dataPath() limit {
 			continue
 		}
 		for _, a := range n.Remotes(n.SwarmTunnel().Index) {
-			r := s.Remotes[a]
-			if r == nil || r.NoRoute != "" {
-				continue
+			if r := s.Remotes[a]; r != nil && r.NoRoute == "" {
+				return s.limitOf(s.Host.Named(r.Route.Device))
 			}
-			device := s.Host.Named(r.Route.Device)
-			if device == nil || device.Name == s.uplink.device {
-				return s.uplink
-			}
-			return limit{device.Name, device.MTU}
 		}
 	}
 	return s.uplink
@@ -323,12 +325,4 @@ func (s *sizes) dataPath() limit {
 func limited(all []facts.Interface, size int) bool {
 	exceeds := func(i facts.Interface) bool { return cmp.Or(i.Sends(), i.MTU) > size && !i.Container.Changing }
 	return len(all) > 0 && !slices.ContainsFunc(all, exceeds)
-}
-
-// protected returns the path MTU of `overlayctl docker protect`, or 0.
-func (s *sizes) protected() int {
-	if s.Daemon == nil {
-		return 0
-	}
-	return s.Daemon.Protected
 }
