@@ -1,7 +1,6 @@
 package rules
 
 import (
-	"slices"
 	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
@@ -48,9 +47,4 @@ func (t tunnel) owner() args {
 // fault returns a cause that concerns the device.
 func (t tunnel) fault(id cause.ID, more args) cause.Cause {
 	return id.With(t.owner()).With(args{"tunnel": t, "device": t.Name, "enter": inside(t.in)}).With(more)
-}
-
-// routes returns the routes through the device that have a gateway.
-func (t tunnel) routes() []facts.Route {
-	return slices.DeleteFunc(slices.Clone(t.in.Routes), func(r facts.Route) bool { return r.Link != t.Index || !r.Gateway.IsValid() })
 }

@@ -43,6 +43,7 @@ func tunnelTables(s *facts.Snapshot, r *report) {
 type tunnelEntries struct {
 	device    tunnel
 	routes    []facts.Route // the first route by each gateway
+	connected []facts.Route // those without a gateway
 	isGateway map[netip.Addr]bool
 	neighbors map[netip.Addr]facts.Neighbor
 	static    []facts.Neighbor      // the configured neighbours, sorted by address
@@ -58,8 +59,12 @@ func entriesOf(t tunnel) *tunnelEntries {
 		vteps:     t.in.VTEPs(t.Index),
 	}
 	e.floods = e.vteps[facts.FloodMAC].IsValid()
-	for _, x := range t.routes() {
-		if !e.isGateway[x.Gateway] {
+	for _, x := range t.in.Routes {
+		switch {
+		case x.Link != t.Index:
+		case !x.Gateway.IsValid():
+			e.connected = append(e.connected, x)
+		case !e.isGateway[x.Gateway]:
 			e.isGateway[x.Gateway] = true
 			e.routes = append(e.routes, x)
 		}
@@ -120,12 +125,9 @@ func (e *tunnelEntries) neighborsWithoutFDB() (gaps []string) {
 
 // neighborsWithoutRoute finds the configured neighbours that are neither a gateway nor within a connected route.
 func (e *tunnelEntries) neighborsWithoutRoute() (gaps []string) {
-	connected := slices.DeleteFunc(slices.Clone(e.device.in.Routes), func(x facts.Route) bool {
-		return x.Link != e.device.Index || x.Gateway.IsValid()
-	})
 	for _, n := range e.static {
 		covers := func(x facts.Route) bool { return x.Dst.Contains(n.Address) }
-		if !e.isGateway[n.Address] && !slices.ContainsFunc(connected, covers) {
+		if !e.isGateway[n.Address] && !slices.ContainsFunc(e.connected, covers) {
 			gaps = append(gaps, n.Address.String())
 		}
 	}
