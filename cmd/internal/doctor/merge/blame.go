@@ -2,6 +2,7 @@ package merge
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strings"
 
@@ -42,23 +43,18 @@ func (m *merger) culprit(k kind, all []observation) string {
 		return all[0].Peer
 	}
 	var nodes []string
-	score, counted := map[string]int{}, map[pair]bool{}
+	pairs, deaf := countPairs(all), map[string]int{}
 	for _, o := range all {
 		both := []string{o.by.Node, o.Peer}
 		if k.blame == ratherPeer {
 			slices.Reverse(both)
 		}
 		nodes = append(nodes, both...)
-		if !counted[o.pair()] {
-			score[o.by.Node] += 2
-			score[o.Peer] += 2
-		}
-		counted[o.pair()] = true
 		if k.name == Closed && o.by.Tested && o.Heard {
-			score[o.Peer] |= 1
+			deaf[o.Peer] = 1
 		}
 	}
-	return slices.MaxFunc(nodes, func(a, b string) int { return cmp.Or(score[a]-score[b], m.pairs[a]-m.pairs[b]) })
+	return slices.MaxFunc(nodes, func(a, b string) int { return cmp.Or(pairs[a]-pairs[b], deaf[a]-deaf[b], m.pairs[a]-m.pairs[b]) })
 }
 
 // blame returns the causes for observations of one kind.
@@ -85,11 +81,8 @@ func (m *merger) blame(k kind, all []observation) (out []*fault) {
 
 // everywhere returns one cause if three or more nodes all have a symptom with each other, as with a shared security group.
 func (m *merger) everywhere(k kind, all []observation) *fault {
-	nodes, pairs := map[string]bool{}, map[pair]bool{}
-	for _, o := range all {
-		nodes[o.by.Node], nodes[o.Peer], pairs[o.pair()] = true, true, true
-	}
-	if n := len(nodes); k.blame < ratherObserver || n < 3 || len(pairs) < n*(n-1)/2 {
+	pairs := slices.Collect(maps.Values(countPairs(all))) // one number for each node
+	if nodes := len(pairs); k.blame < ratherObserver || nodes < 3 || slices.Min(pairs) < nodes-1 {
 		return nil
 	}
 	c := m.describe(k, all[0].by.Node, all)

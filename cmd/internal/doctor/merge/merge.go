@@ -24,7 +24,7 @@ type merger struct {
 
 // Reports returns one finding per cause, most severe first. It does not modify the reports.
 func Reports(reports ...*peerv1.Report) []*overlaydv1.Finding {
-	m := &merger{answered: map[string]bool{}, pairs: map[string]int{}}
+	m := &merger{answered: map[string]bool{}}
 	var early, late []*overlaydv1.Finding
 	for _, r := range reports {
 		m.answered[r.Node] = !slices.ContainsFunc(r.Findings, isSilence)
@@ -86,7 +86,7 @@ func scopeOf(f *overlaydv1.Finding) scope {
 // pair of nodes has explains the later symptoms of that pair.
 func (m *merger) symptoms(reports []*peerv1.Report) {
 	byKind := m.sortSymptoms(reports)
-	m.countPairs(slices.Concat(byKind[:rank(Other)]...))
+	m.pairs = countPairs(slices.Concat(byKind[:rank(Other)]...))
 	explained := map[pair]bool{}
 	for i, k := range kinds {
 		groups := groupByProblem(k, byKind[i])
@@ -123,17 +123,18 @@ func (m *merger) sortSymptoms(reports []*peerv1.Report) [][]observation {
 	return byKind
 }
 
-// countPairs fills m.pairs. It counts each pair of nodes once.
-func (m *merger) countPairs(all []observation) {
-	counted := map[pair]bool{}
+// countPairs returns for each node the number of other nodes with which it has an observation.
+func countPairs(all []observation) map[string]int {
+	pairs, counted := map[string]int{}, map[pair]bool{}
 	for _, o := range all {
 		if counted[o.pair()] {
 			continue
 		}
 		counted[o.pair()] = true
-		m.pairs[o.by.Node]++
-		m.pairs[o.Peer]++
+		pairs[o.by.Node]++
+		pairs[o.Peer]++
 	}
+	return pairs
 }
 
 // groupByProblem groups the observations of one kind that report the same problem. A kind whose text varies forms a single group.
