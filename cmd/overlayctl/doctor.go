@@ -321,7 +321,7 @@ func (a *app) showFindings(res *overlaydv1.DiagnoseResponse, o doctorFlags, with
 		}
 		fails = merge.FocusFails(res)
 	}
-	if o.cluster && !fails && len(merge.Unheard(res.Findings)) > 0 {
+	if o.cluster && !fails && slices.ContainsFunc(res.Findings, merge.Unheard) {
 		res.Notes = append(res.Notes, "The exit code is 1, because not all nodes have answered.")
 		fails = true
 	}

@@ -47,23 +47,23 @@ func moveToPlace(f *overlaydv1.Finding) {
 // withoutAnswered merges the findings about attempts into those that account for them. The client's node and the server's see the same
 // failure, and a third may know its cause.
 func withoutAnswered(all []*overlaydv1.Finding) []*overlaydv1.Finding {
-	var causes, kept []*overlaydv1.Finding
+	var attempts, candidates []*overlaydv1.Finding
 	for _, f := range all {
-		if !IsAboutAttempts(f) && !harmless(f) {
-			causes = append(causes, f)
+		if IsAboutAttempts(f) {
+			attempts = append(attempts, f)
+		} else if !harmless(f) {
+			candidates = append(candidates, f)
 		}
 	}
 	// One that has a place may account for one that has none.
-	attempts := slices.DeleteFunc(slices.Clone(all), func(f *overlaydv1.Finding) bool { return !IsAboutAttempts(f) })
 	slices.SortStableFunc(attempts, func(a, b *overlaydv1.Finding) int {
 		return cmp.Or(cmp.Compare(precisionOf(b), precisionOf(a)), cmp.Compare(cause.Of(b).LastStep(), cause.Of(a).LastStep()))
 	})
 	merged := map[*overlaydv1.Finding]bool{}
 	for _, f := range attempts {
-		candidates := slices.Concat(causes, kept)
 		i := slices.IndexFunc(candidates, func(c *overlaydv1.Finding) bool { return accountsFor(c, f) })
 		if i < 0 {
-			kept = append(kept, f)
+			candidates = append(candidates, f)
 			continue
 		}
 		c := candidates[i]

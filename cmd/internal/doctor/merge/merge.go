@@ -213,14 +213,9 @@ func unite(all []*overlaydv1.Finding) []*overlaydv1.Finding {
 	})
 }
 
-// Unheard returns the findings that say that a node has not answered, so that nothing is known of it.
-func Unheard(findings []*overlaydv1.Finding) (out []*overlaydv1.Finding) {
-	for _, f := range findings {
-		if isSilence(f) || slices.Contains(f.Explains, string(cause.CheckNodeSilent)) {
-			out = append(out, f)
-		}
-	}
-	return out
+// Unheard reports whether a finding says that a node has not answered, so that nothing is known of it.
+func Unheard(f *overlaydv1.Finding) bool {
+	return isSilence(f) || slices.Contains(f.Explains, string(cause.CheckNodeSilent))
 }
 
 // commonNotes lists each note once, with the nodes that have it. It keeps the most common ones.
