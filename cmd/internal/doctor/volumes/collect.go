@@ -82,7 +82,7 @@ func (c *Collector) collect(ctx context.Context, v view) (out []facts.SharedName
 	maps.Copy(known, c.askNodes(ctx, v.questions(known)))
 	for _, network := range slices.Sorted(maps.Keys(v.groups)) {
 		for _, g := range v.groups[network] {
-			if hasData, unread := v.ownData(g, known); hasData || unread {
+			if v.mayHaveData(g, known) {
 				out = append(out, facts.SharedName{Network: network, Names: g.names, Containers: v.containers(g, known)})
 			}
 		}
@@ -90,15 +90,11 @@ func (c *Collector) collect(ctx context.Context, v view) (out []facts.SharedName
 	return out
 }
 
-// ownData reports whether a container of this node in a group has local data, and whether one could not be read.
-func (v view) ownData(g group, known map[string]*peerv1.ContainerVolumes) (hasData, unread bool) {
-	for _, e := range g.endpoints {
-		if e.Node == v.self {
-			hasData = hasData || len(known[e.Id].GetVolumes()) > 0
-			unread = unread || known[e.Id].GetUnread() != ""
-		}
-	}
-	return hasData, unread
+// mayHaveData reports whether a container of this node in a group has local data, or could not be read.
+func (v view) mayHaveData(g group, known map[string]*peerv1.ContainerVolumes) bool {
+	return slices.ContainsFunc(g.endpoints, func(e *statev1.Endpoint) bool {
+		return e.Node == v.self && (len(known[e.Id].GetVolumes()) > 0 || known[e.Id].GetUnread() != "")
+	})
 }
 
 // questions returns the IDs of the endpoints to ask about, by their node. Replicas without data, which are the usual kind, need none.
@@ -106,7 +102,7 @@ func (v view) questions(known map[string]*peerv1.ContainerVolumes) map[string][]
 	out := map[string][]string{}
 	for _, groups := range v.groups {
 		for _, g := range groups {
-			if hasData, unread := v.ownData(g, known); !hasData && !unread {
+			if !v.mayHaveData(g, known) {
 				continue
 			}
 			asked := map[string]bool{}
