@@ -25,10 +25,8 @@ func arpIgnored(s *facts.Snapshot, r *report) {
 		}
 		devices = append(devices, l.Name)
 		key := "net/ipv4/conf/" + l.NoARPBy + "/arp_ignore"
-		if !slices.Contains(keys, key) {
-			keys = append(keys, key)
-			commands = commands.And(fix.Sysctl(s.Files, key, strictestThatWorks))
-		}
+		keys = append(keys, key)
+		commands = commands.And(fix.Sysctl(s.Files, key, strictestThatWorks))
 	}
 	if len(devices) > 0 {
 		r.add(cause.ARPIgnored.With(args{"devices": printable.List(devices), "key": keys[0], "sysctl": commands}))
