@@ -32,7 +32,7 @@ const loopback = 1
 var settings = []string{
 	"net.core.somaxconn", "net.core.rmem_default", "net.core.rmem_max", "net.core.wmem_default", "net.core.netdev_max_backlog",
 	"net.ipv4.tcp_max_syn_backlog", "net.ipv4.tcp_syncookies", "net.ipv4.tcp_mem", "net.ipv4.udp_mem", "net.ipv4.tcp_tw_reuse",
-	"net.ipv4.ip_local_port_range", "net.ipv4.ipfrag_high_thresh", "net.ipv4.ip_forward",
+	"net.ipv4.ip_local_port_range", "net.ipv4.ipfrag_high_thresh", "net.ipv6.ip6frag_high_thresh", "net.ipv4.ip_forward",
 }
 
 // inspector adds the present state of the calling thread's namespace to its losses.

@@ -13,7 +13,10 @@ var _ = onLosses(func(d *facts.KernelDrop) bool {
 // fragments reports packets that the kernel could not reassemble. It gives up 30 s after the first fragment.
 func fragments(c *scene) {
 	r := c.rise("IpReasmFails", "Ip6ReasmFails")
-	const key = "net.ipv4.ipfrag_high_thresh"
+	key := "net.ipv4.ipfrag_high_thresh"
+	if c.rise("Ip6ReasmFails").Recent.Count > c.rise("IpReasmFails").Recent.Count {
+		key = "net.ipv6.ip6frag_high_thresh"
+	}
 	id, a := cause.Reassembly, args{"amount": c.amount(r, "packet"), "sysctl": c.sysctl(key, max(4<<20, 2*c.setting(key)[0]))}
 	if 2*c.rise("IpReasmTimeout", "Ip6ReasmTimeout").Recent.Count >= r.Recent.Count {
 		id = cause.ReassemblyTimeout
