@@ -3,6 +3,7 @@ package explain
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/netip"
 	"slices"
 	"strings"
@@ -175,17 +176,25 @@ func (x *Explainer) ask(ctx context.Context, node string, req *peerv1.ExplainReq
 		res, err = c.Explain(ctx, req)
 		return err
 	})
-	out := res.GetResponse()
-	if out == nil {
+	if err != nil {
 		return nil, err
 	}
+	return responseOf(x.Cluster.Tables().Node(node).GetName(), res)
+}
+
+// responseOf returns the trace in the answer of a node.
+func responseOf(node string, res *peerv1.ExplainResponse) (*overlaydv1.ExplainResponse, error) {
+	out := res.GetResponse()
+	if out == nil {
+		return nil, errors.New("its answer has no trace")
+	}
 	if !res.Connection {
-		out.Unchecked = append(out.Unchecked, olderRelease(x.Cluster.Tables().Node(node).GetName()))
+		out.Unchecked = append(out.Unchecked, olderRelease(node))
 	}
 	if verdict.FailLostReply(out.Steps) {
 		out.Outcome = api.OutcomeDrops
 	}
-	return out, err
+	return out, nil
 }
 
 func olderRelease(node string) string {
