@@ -39,6 +39,9 @@ func (o *Observer) entry(f Flow, d *Datagram) (outer Flow, uplink *device, err e
 		uplink = host.devices[back.Index]
 	}
 	if uplink == nil || !outer.valid() {
+		if err == nil { // the route's device is newer than the list of devices, or has no address
+			err = unix.ENODEV
+		}
 		return outer, nil, fmt.Errorf("this host has no route to %v: %w", outer.Src.Addr(), err)
 	}
 	return outer, uplink, nil
