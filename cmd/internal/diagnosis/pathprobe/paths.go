@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
 	"github.com/overlayd/overlayd/internal/text/printable"
@@ -46,22 +45,15 @@ func Resolve(ctx context.Context, text string) (Target, error) {
 
 // Paths measures the paths to hosts that the user has named.
 func Paths(ctx context.Context, targets []Target) []facts.Path {
-	var probing sync.WaitGroup
-	all, wide := make([]facts.Path, len(targets)), len(targets) <= fewSearches
-	for i, t := range targets {
-		p := &all[i]
-		p.Name, p.Address, p.Remote = t.Name, t.At.Addr(), *lookup(nil, t.At.Addr(), 0)
-		if p.NoRoute == "" {
-			probing.Go(func() {
-				if m := answered(ctx, t.At); m != nil {
-					p.Carries = m.search(ctx, p.Address, p.Route.MTU, wide)
-					p.Answers = p.Carries.Size > 0
-				}
-			})
+	wide := len(targets) <= fewSearches
+	return InParallel(targets, func(t Target) facts.Path {
+		p := pathTo(ctx, t)
+		if p.method != nil {
+			p.Carries = p.method.search(ctx, p.Address, p.Route.MTU, wide)
+			p.Answers = p.Carries.Size > 0
 		}
-	}
-	probing.Wait()
-	return all
+		return p.Path
+	})
 }
 
 // Narrowest returns the narrowest of the paths to some hosts, and the hosts that it could not measure. It tries no size above limit, so a
@@ -91,30 +83,25 @@ type probedPath struct {
 	method *method // nil = there is no route, or the host answers no probe
 }
 
+// pathTo looks up the route to a host, and finds a probe that it answers.
+func pathTo(ctx context.Context, t Target) (p probedPath) {
+	p.Path = facts.Path{Name: t.Name, Address: t.At.Addr(), Remote: *lookup(nil, t.At.Addr(), 0)}
+	if p.NoRoute == "" {
+		p.method = answered(ctx, t.At)
+	}
+	return p
+}
+
 // probeAtLimit tries the largest allowed size on all paths in parallel. Carries.Size stays 0 for a path that does not carry it.
 func probeAtLimit(ctx context.Context, targets []Target, limit int) []probedPath {
-	var probing sync.WaitGroup
-	paths := make([]probedPath, len(targets))
-	for i, t := range targets {
-		p := &paths[i]
-		p.Name, p.Address = t.Name, t.At.Addr()
-		p.Remote = *lookup(nil, p.Address, 0)
-		if p.NoRoute != "" {
-			continue
+	return InParallel(targets, func(t Target) probedPath {
+		p := pathTo(ctx, t)
+		size := min(limit, p.Route.MTU)
+		if p.method != nil && p.method.try(p.Address, size) == nil {
+			p.Carries.Size = size
 		}
-		probing.Go(func() {
-			p.method = answered(ctx, t.At)
-			if p.method == nil {
-				return
-			}
-			size := min(limit, p.Route.MTU)
-			if err := p.method.try(p.Address, size); err == nil {
-				p.Carries.Size = size
-			}
-		})
-	}
-	probing.Wait()
-	return paths
+		return p
+	})
 }
 
 // search measures the path up to limit. It leaves the size 0 if ctx ends or the host goes down during the search.

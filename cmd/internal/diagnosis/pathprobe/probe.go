@@ -11,7 +11,6 @@ import (
 	"os"
 	"slices"
 	"sort"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -79,7 +78,7 @@ func echo(to netip.Addr, size int) (err error) {
 		b[0], protocol = header.ICMPv6Echo, unix.IPPROTO_ICMPV6
 	}
 	binary.BigEndian.PutUint64(b[4:], rand.Uint64())
-	header.ICMP(b).SetChecksum(^checksum.Fold(checksum.Sum(b, 0))) // the kernel computes the ICMPv6 checksum itself
+	header.ICMP(b).SetChecksum(checksum.Checksum(b)) // the kernel computes the ICMPv6 checksum itself
 	isReply := func(a []byte) bool { return a[0] != b[0] && bytes.Equal(a[6:12], b[6:12]) }
 	for _, kind := range []int{unix.SOCK_RAW, unix.SOCK_DGRAM} {
 		err = exchange(kind, protocol, netip.AddrPortFrom(to, 0), b, isReply)
@@ -116,7 +115,7 @@ func synFrom(port uint16, to netip.AddrPort, size int) error {
 	t.SetDataOffset(header.TCPMinLen)
 	t.SetFlags(header.TCPSyn)
 	pseudo := slices.Concat(r.Src.AsSlice(), to.Addr().AsSlice(), nft.U16(unix.IPPROTO_TCP), nft.U16(uint16(len(t))))
-	t.SetChecksum(^checksum.Fold(checksum.Sum(append(pseudo, t...), 0)))
+	t.SetChecksum(checksum.Checksum(append(pseudo, t...)))
 	return exchange(unix.SOCK_RAW, unix.IPPROTO_TCP, netip.AddrPortFrom(to.Addr(), 0), t, func(a []byte) bool { return acknowledges(a, t) })
 }
 
@@ -232,29 +231,22 @@ func largestTogether(limit int, passes func(size int) bool) int {
 
 // largestInTurn is largestTogether with one probe at a time.
 func largestInTurn(limit int, passes func(size int) bool) int {
-	return pathmtu.Largest(limit, func(sizes []int) int { return inTurn(sizes, passes) })
+	return pathmtu.Largest(limit, func(sizes []int) int {
+		firstLost := sort.Search(len(sizes), func(i int) bool { return !passes(sizes[i]) })
+		if firstLost == 0 {
+			return 0
+		}
+		return sizes[firstLost-1]
+	})
 }
 
 // together returns the largest of some ascending sizes that passes, or 0.
 func together(sizes []int, passes func(size int) bool) int {
-	var probing sync.WaitGroup
-	passed := make([]int, len(sizes))
-	for i, size := range sizes {
-		probing.Go(func() {
-			if passes(size) {
-				passed[i] = size
-			}
-		})
-	}
-	probing.Wait()
-	return slices.Max(passed)
-}
-
-// inTurn is together with one probe at a time.
-func inTurn(sizes []int, passes func(size int) bool) int {
-	firstLost := sort.Search(len(sizes), func(i int) bool { return !passes(sizes[i]) })
-	if firstLost == 0 {
+	passed := InParallel(sizes, func(size int) int {
+		if passes(size) {
+			return size
+		}
 		return 0
-	}
-	return sizes[firstLost-1]
+	})
+	return slices.Max(passed)
 }

@@ -151,6 +151,17 @@ func refuses(to netip.AddrPort) bool {
 	return errors.Is(exchange(unix.SOCK_DGRAM, 0, to, make([]byte, header.VXLANLen), func([]byte) bool { return true }), unix.ECONNREFUSED)
 }
 
+// InParallel calls probe for all elements at once, and returns the results in their order.
+func InParallel[T, R any](all []T, probe func(T) R) []R {
+	var probing sync.WaitGroup
+	results := make([]R, len(all))
+	for i, one := range all {
+		probing.Go(func() { results[i] = probe(one) })
+	}
+	probing.Wait()
+	return results
+}
+
 // Sample returns up to n elements at random, so another run checks others.
 func Sample[T any](all []T, n int) []T {
 	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })

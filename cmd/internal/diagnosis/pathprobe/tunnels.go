@@ -135,12 +135,7 @@ func Tunnels(s *facts.Snapshot) []facts.TunnelTest {
 	if len(all) > MaxHosts {
 		all = Sample(all, MaxHosts)
 	}
-	var probing sync.WaitGroup
-	errs := make([]error, len(all))
-	for i, c := range all {
-		probing.Go(func() { errs[i] = pingAny(c.from, c.targets) })
-	}
-	probing.Wait()
+	errs := InParallel(all, Crossing.pingAny)
 	var out []facts.TunnelTest
 	for i, c := range all {
 		wasSent := errs[i] == nil || errors.Is(errs[i], os.ErrDeadlineExceeded)
@@ -175,8 +170,8 @@ func sender(byInode map[uint64]*facts.Namespace, n *facts.Namespace, tunnel *fac
 	return best
 }
 
-// pingAny returns nil as soon as one of the addresses answers. It tries them in turn, four times in all.
-func pingAny(from *facts.Namespace, addresses []netip.Addr) (err error) {
+// pingAny returns nil as soon as one of the targets answers. It tries them in turn, four times in all.
+func (c Crossing) pingAny() (err error) {
 	const tries, gap = 4, 100 * time.Millisecond
 	results := make(chan error, tries)
 	var done atomic.Bool
@@ -184,7 +179,7 @@ func pingAny(from *facts.Namespace, addresses []netip.Addr) (err error) {
 	for i := range tries {
 		time.AfterFunc(time.Duration(i)*gap, func() {
 			if !done.Load() {
-				results <- scan.Enter(from, func() error { return echo(addresses[i%len(addresses)], smallest) })
+				results <- c.ping().send(c.targets[i%len(c.targets)], smallest)
 			}
 		})
 	}

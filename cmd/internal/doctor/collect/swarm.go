@@ -91,12 +91,9 @@ func probeClaims(nodes []facts.SwarmNode, peers []netip.Addr) *facts.SwarmClaims
 		}
 	}
 	differing = pathprobe.Sample(differing, pathprobe.MaxHosts)
-	answers := make([]bool, len(differing))
-	var probing sync.WaitGroup
-	for i, a := range differing {
-		probing.Go(func() { answers[i] = pathprobe.AnswersSYN(netip.AddrPortFrom(a, pathprobe.SwarmGossipPort)) })
-	}
-	probing.Wait()
+	answers := pathprobe.InParallel(differing, func(a netip.Addr) bool {
+		return pathprobe.AnswersSYN(netip.AddrPortFrom(a, pathprobe.SwarmGossipPort))
+	})
 	out := &facts.SwarmClaims{Nodes: nodes, Peers: peers}
 	for i, a := range differing {
 		if !answers[i] {
