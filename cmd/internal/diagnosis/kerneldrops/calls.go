@@ -40,32 +40,18 @@ func OpenCalls() (*CallTracer, error) {
 	if err != nil {
 		return nil, err
 	}
-	calls, err := ebpf.NewMap(&ebpf.MapSpec{
+	calls, err := newMap(&ebpf.MapSpec{
 		Name: "failed_calls", Type: ebpf.Hash, KeySize: uint32(unsafe.Sizeof(callKey{})), ValueSize: 8, MaxEntries: maxFlows,
 	})
-	if errors.Is(err, unix.EPERM) {
-		return nil, errors.New("it needs root, or CAP_BPF and CAP_PERFMON")
-	}
 	if err != nil {
 		return nil, err
 	}
-	attached, err := attachCalls(l, calls)
+	attached, err := attach("overlayd_calls", "sys_exit", callInstructions(l, routingErrors(), calls))
 	if err != nil {
 		calls.Close()
 		return nil, fmt.Errorf("tracing system calls: %w", err)
 	}
 	return &CallTracer{calls, attached}, nil
-}
-
-func attachCalls(l *callLayout, calls *ebpf.Map) (link.Link, error) {
-	prog, err := ebpf.NewProgram(&ebpf.ProgramSpec{
-		Name: "overlayd_calls", Type: ebpf.RawTracepoint, License: license, Instructions: callInstructions(l, routingErrors(), calls),
-	})
-	if err != nil {
-		return nil, err
-	}
-	defer prog.Close() // the link keeps it
-	return link.AttachRawTracepoint(link.RawTracepointOptions{Name: "sys_exit", Program: prog})
 }
 
 // Finish removes the program from the kernel, and returns what it has counted.

@@ -1,13 +1,13 @@
 package kerneldrops
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
 	"strings"
 
 	"github.com/cilium/ebpf/btf"
+	"golang.org/x/sys/cpu"
 )
 
 // layout is what the program needs to know about the running kernel. Offsets are in bytes, and absent where a field is optional
@@ -71,7 +71,7 @@ func readLayout() (*layout, error) {
 	}
 	bits, _ := offset(spec, "sk_buff.pkt_type")
 	l.skbTypeShift = int32(bits % 8)
-	if bigEndian() {
+	if cpu.IsBigEndian {
 		l.skbTypeShift = 8 - 3 - l.skbTypeShift
 	}
 	if l.arguments < 2 {
@@ -79,8 +79,6 @@ func readLayout() (*layout, error) {
 	}
 	return l, k.missing
 }
-
-func bigEndian() bool { return binary.NativeEndian.Uint16([]byte{0, 1}) == 1 }
 
 // offset finds a field by a path such as "net.ns.inum", which begins with the name of a struct.
 func offset(spec *btf.Spec, path string) (btf.Bits, bool) {

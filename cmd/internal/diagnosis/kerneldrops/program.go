@@ -326,19 +326,15 @@ func (p *program) details() {
 // count counts the drop in m and ends the program, or jumps to full.
 func (p *program) count(m *ebpf.Map, t tables, full string) {
 	found := p.label()
-	call := func(helper asm.BuiltinFunc) {
-		p.address(asm.R2, atKey)
-		p.add(asm.LoadMapPtr(asm.R1, m.FD()), helper.Call())
-	}
-	call(asm.FnMapLookupElem)
+	p.callMap(asm.FnMapLookupElem, m, atKey)
 	p.add(asm.Mov.Reg(object, asm.R0), asm.JNE.Imm(object, 0, found))
 	if m == t.flows {
 		p.takeShare(t.shares, full)
 	}
 	p.add(asm.Mov.Imm(asm.R4, unix.BPF_NOEXIST))
 	p.address(asm.R3, atValue)
-	call(asm.FnMapUpdateElem)
-	call(asm.FnMapLookupElem)
+	p.callMap(asm.FnMapUpdateElem, m, atKey)
+	p.callMap(asm.FnMapLookupElem, m, atKey)
 	p.add(asm.JEq.Imm(asm.R0, 0, full), asm.Mov.Reg(object, asm.R0))
 	p.address(asm.R4, keyLocation)
 	p.add(asm.Mov.Reg(asm.R1, object), asm.Add.Imm(asm.R1, int32(valueFunction-atValue)), asm.Mov.Imm(asm.R2, int32(len(value{}.Function))),
@@ -355,15 +351,11 @@ func (p *program) count(m *ebpf.Map, t tables, full string) {
 
 // takeShare counts a new flow of the key's namespace, or jumps to full if that has used up its share.
 func (p *program) takeShare(shares *ebpf.Map, full string) {
-	call := func(helper asm.BuiltinFunc) {
-		p.address(asm.R2, keyNamespace)
-		p.add(asm.LoadMapPtr(asm.R1, shares.FD()), helper.Call())
-	}
 	p.zero(atScratch, atScratch+8)
 	p.address(asm.R3, atScratch)
 	p.add(asm.Mov.Imm(asm.R4, unix.BPF_NOEXIST))
-	call(asm.FnMapUpdateElem)
-	call(asm.FnMapLookupElem)
+	p.callMap(asm.FnMapUpdateElem, shares, keyNamespace)
+	p.callMap(asm.FnMapLookupElem, shares, keyNamespace)
 	p.add(asm.JEq.Imm(asm.R0, 0, full), asm.LoadMem(asm.R1, asm.R0, 0, asm.DWord), asm.JGE.Imm(asm.R1, maxFlowsOfNamespace, full))
 	p.add(asm.Mov.Imm(asm.R1, 1), asm.StoreXAdd(asm.R0, asm.R1, asm.DWord))
 }
@@ -395,6 +387,12 @@ func (p *program) put(at int16, from asm.Register, size asm.Size) {
 
 func (p *program) address(to asm.Register, at int16) {
 	p.add(asm.Mov.Reg(to, asm.RFP), asm.Add.Imm(to, int32(at)))
+}
+
+// callMap calls a helper for the entry of m whose key is on the stack.
+func (p *program) callMap(helper asm.BuiltinFunc, m *ebpf.Map, keyAt int16) {
+	p.address(asm.R2, keyAt)
+	p.add(asm.LoadMapPtr(asm.R1, m.FD()), helper.Call())
 }
 
 // zero clears the stack between two offsets, which are multiples of 4.

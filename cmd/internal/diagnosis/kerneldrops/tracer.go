@@ -9,6 +9,7 @@ import (
 	"unsafe"
 
 	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/asm"
 	"github.com/cilium/ebpf/link"
 	"golang.org/x/sys/unix"
 )
@@ -48,7 +49,7 @@ func Open(f Filter) (_ *Tracer, err error) {
 	}()
 	create := func(spec *ebpf.MapSpec) (m *ebpf.Map) {
 		if err == nil {
-			m, err = ebpf.NewMap(spec)
+			m, err = newMap(spec)
 			if err == nil {
 				t.open = append(t.open, m)
 			}
@@ -71,9 +72,7 @@ func Open(f Filter) (_ *Tracer, err error) {
 		Name: "drop_format", Type: ebpf.Array, KeySize: 4, ValueSize: 4, MaxEntries: 1, Flags: unix.BPF_F_RDONLY_PROG,
 		Contents: []ebpf.MapKV{{Key: uint32(0), Value: []byte("%ps\x00")}},
 	})
-	if errors.Is(err, unix.EPERM) {
-		return nil, errors.New("it needs root, or CAP_BPF and CAP_PERFMON")
-	} else if err != nil {
+	if err != nil {
 		return nil, err
 	}
 	if err := t.format.Freeze(); err != nil {
@@ -92,22 +91,31 @@ func Open(f Filter) (_ *Tracer, err error) {
 		}
 	}
 	slices.Sort(skipped)
-	prog, err := ebpf.NewProgram(&ebpf.ProgramSpec{
-		Name:         "overlayd_drops",
-		Type:         ebpf.RawTracepoint,
-		License:      license,
-		Instructions: instructions(l, skipped, t.tables),
-	})
-	if err != nil {
-		return nil, err
-	}
-	t.open = append(t.open, prog)
-	attached, err := link.AttachRawTracepoint(link.RawTracepointOptions{Name: "kfree_skb", Program: prog})
+	attached, err := attach("overlayd_drops", "kfree_skb", instructions(l, skipped, t.tables))
 	if err != nil {
 		return nil, err
 	}
 	t.open = append(t.open, attached)
 	return t, nil
+}
+
+// newMap is the first step of each tracer that needs a privilege, so it says which.
+func newMap(spec *ebpf.MapSpec) (*ebpf.Map, error) {
+	m, err := ebpf.NewMap(spec)
+	if errors.Is(err, unix.EPERM) {
+		return nil, errors.New("it needs root, or CAP_BPF and CAP_PERFMON")
+	}
+	return m, err
+}
+
+// attach loads a program, and runs it at a tracepoint until the link is closed.
+func attach(name, tracepoint string, code asm.Instructions) (link.Link, error) {
+	prog, err := ebpf.NewProgram(&ebpf.ProgramSpec{Name: name, Type: ebpf.RawTracepoint, License: license, Instructions: code})
+	if err != nil {
+		return nil, err
+	}
+	defer prog.Close() // the link keeps it
+	return link.AttachRawTracepoint(link.RawTracepointOptions{Name: tracepoint, Program: prog})
 }
 
 // Read returns the drops since the last call, ordered by their first packet. It leaves out overlayd's probes to a VXLAN device or
