@@ -22,12 +22,15 @@ func Main() ([]netlink.Route, error) {
 }
 
 // Destination returns the destination of a route. It is invalid for a route that is not for IP.
-func Destination(r *netlink.Route) netip.Prefix {
-	if r.Dst == nil {
+func Destination(r *netlink.Route) netip.Prefix { return Prefix(r.Dst) }
+
+// Prefix converts a prefix of package netlink. It is invalid for nil.
+func Prefix(n *net.IPNet) netip.Prefix {
+	if n == nil {
 		return netip.Prefix{}
 	}
-	a, _ := netip.AddrFromSlice(r.Dst.IP)
-	bits, _ := r.Dst.Mask.Size()
+	a, _ := netip.AddrFromSlice(n.IP)
+	bits, _ := n.Mask.Size()
 	return netip.PrefixFrom(a.Unmap(), bits)
 }
 

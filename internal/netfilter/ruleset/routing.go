@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"slices"
 
@@ -17,8 +16,6 @@ import (
 
 // defaultMetric6 is the metric of an IPv6 route that was added without one.
 const defaultMetric6 = 1024
-
-func prefixOf(n *net.IPNet) netip.Prefix { return lookup.Destination(&netlink.Route{Dst: n}) }
 
 // foreignRules is what follows from the routing rules of other programs.
 type foreignRules struct {
@@ -46,7 +43,7 @@ func readRouting(routes bool) (have routing, foreign foreignRules, err error) {
 			if mayBeOwnRule(&r) {
 				have.rules = append(have.rules, ruleFromKernel(family, &r))
 			} else if isUplinkRule(&r) {
-				foreign.uplinks = append(foreign.uplinks, Uplink{prefixOf(r.Src), r.Table, r.Priority})
+				foreign.uplinks = append(foreign.uplinks, Uplink{lookup.Prefix(r.Src), r.Table, r.Priority})
 			}
 		}
 	}
@@ -57,7 +54,7 @@ func readRouting(routes bool) (have routing, foreign foreignRules, err error) {
 func listOwnRoutes() (own []route, err error) {
 	allTables := &netlink.Route{Table: unix.RT_TABLE_UNSPEC}
 	err = netlink.RouteListFilteredIter(netlink.FAMILY_ALL, allTables, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
-		found := route{routeKey: routeKey{r.Table, prefixOf(r.Dst), r.Priority}, kind: r.Type, protocol: int(r.Protocol)}
+		found := route{routeKey: routeKey{r.Table, lookup.Prefix(r.Dst), r.Priority}, kind: r.Type, protocol: int(r.Protocol)}
 		if found.dst.Addr().Is6() && found.metric == defaultMetric6 {
 			found.metric = 0
 		}

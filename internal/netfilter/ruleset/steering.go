@@ -95,7 +95,7 @@ func steeringPriority(rules []netlink.Rule) int {
 }
 
 func selectorOf(r *netlink.Rule) selector {
-	s := selector{source: prefixOf(r.Src).Addr(), ipProtocol: r.IPProto}
+	s := selector{source: lookup.Prefix(r.Src).Addr(), ipProtocol: r.IPProto}
 	if r.Sport != nil {
 		s.fromPort = r.Sport.Start
 	}

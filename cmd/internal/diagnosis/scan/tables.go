@@ -29,8 +29,7 @@ func readTables(n *facts.Namespace) error {
 	addresses, errAddresses := nldump.BestEffort(func() ([]netlink.Addr, error) { return h.AddrList(nil, netlink.FAMILY_ALL) })
 	for _, a := range addresses {
 		if l := n.Link(a.LinkIndex); l != nil && !netdev.OnlyForARP(a) {
-			bits, _ := a.Mask.Size()
-			l.Addresses = append(l.Addresses, netip.PrefixFrom(Address(a.IP), bits))
+			l.Addresses = append(l.Addresses, route.Prefix(a.IPNet))
 			global6 := Address(a.IP).Is6() && Address(a.IP).IsGlobalUnicast()
 			l.Autoconfigured = l.Autoconfigured || global6 && a.Flags&unix.IFA_F_PERMANENT == 0
 		}
