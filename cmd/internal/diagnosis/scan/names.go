@@ -14,6 +14,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
 	"github.com/overlayd/overlayd/internal/kernel/nsfile"
 	"github.com/overlayd/overlayd/internal/kernel/osthread"
+	"github.com/overlayd/overlayd/vtep/link/netname"
 )
 
 // containerName returns the hostname of a container, which for a pod is its name. A namespace that somebody has named keeps that name.
@@ -28,7 +29,7 @@ func hasChosenName(f nsfile.File) bool {
 	const uuidLen = len("00000000-0000-0000-0000-000000000000")
 	base := filepath.Base(f.Path)
 	generated := strings.HasPrefix(base, "cni-") || strings.HasPrefix(base, "netns-") || len(base) >= uuidLen
-	return filepath.Dir(f.Path) == netnsDir && !generated
+	return filepath.Dir(f.Path) == netname.Dir && !generated
 }
 
 // hostnameOf returns "" unless a process has a UTS namespace of its own.

@@ -12,10 +12,8 @@ import (
 	"github.com/overlayd/overlayd/internal/kernel/nsfile"
 	"github.com/overlayd/overlayd/internal/kernel/route"
 	"github.com/overlayd/overlayd/internal/kernel/vxlans"
+	"github.com/overlayd/overlayd/vtep/link/netname"
 )
-
-// netnsDir has the named namespaces.
-const netnsDir = "/run/netns"
 
 // Options are what the caller knows of overlayd's own namespaces.
 type Options struct {
@@ -25,35 +23,40 @@ type Options struct {
 
 // Host returns the host's own namespace.
 func Host() (*facts.Namespace, error) {
-	host, _, err := readHost()
+	host := newHost()
+	_, err := readHere(host)
 	return host, err
 }
 
-// readHost reads the host's own namespace.
-func readHost() (*facts.Namespace, []Device, error) {
+func newHost() *facts.Namespace {
+	return &facts.Namespace{Role: facts.Host, Inode: nsfile.Inode("/proc/self/ns/net")}
+}
+
+// readHere fills n with the links and tables of the calling thread's namespace.
+func readHere(n *facts.Namespace) ([]Device, error) {
 	all, err := Devices(Here)
 	if err != nil {
-		return nil, nil, fmt.Errorf("list the network devices: %w", err)
+		return nil, fmt.Errorf("list the network devices: %w", err)
 	}
-	host := &facts.Namespace{Role: facts.Host, Inode: nsfile.Inode("/proc/self/ns/net")}
 	for _, d := range all {
-		host.Links = append(host.Links, d.Link)
+		n.Links = append(n.Links, d.Link)
 	}
-	if err := readTables(host); err != nil {
-		return nil, nil, fmt.Errorf("list the addresses, routes and neighbours: %w", err)
+	if err := readTables(n); err != nil {
+		return nil, fmt.Errorf("list the addresses, routes and neighbours: %w", err)
 	}
-	return host, all, nil
+	return all, nil
 }
 
 // Namespaces returns the host's namespace, and those of its containers and of the bridges between them, without their firewalls.
 // Without root, inner is empty. Other hosts may be namespaces of the same kernel, so it follows veth pairs from the host, but not
 // its uplinks.
 func Namespaces(o Options) (host *facts.Namespace, inner []*facts.Namespace, err error) {
-	host, hostDevices, err := readHost()
+	host = newHost()
+	hostDevices, err := readHere(host)
 	if err != nil {
 		return nil, nil, err
 	}
-	s := &scanner{host: host, visited: map[int]*visitedNamespace{}, bridges: map[int]bool{}, files: map[int]nsfile.File{}}
+	s := &scanner{host: host, visited: map[int]*visitedNamespace{}, files: map[int]nsfile.File{}}
 	s.visitNetworks(o.Networks)
 	s.visitOverlays()
 
@@ -86,7 +89,6 @@ type scanner struct {
 	host         *facts.Namespace
 	hostID       int
 	visited      map[int]*visitedNamespace
-	bridges      map[int]bool // the visited namespaces that hold the bridge of a network
 	files        map[int]nsfile.File
 	unidentified []nsfile.File // the files of namespaces that have no ID yet
 }
@@ -118,11 +120,7 @@ func (s *scanner) visit(id int, role facts.Role, name string) *visitedNamespace 
 // visitNetworks visits the namespaces of overlayd's networks. networks maps the name of a namespace to that of its network.
 func (s *scanner) visitNetworks(networks map[string]string) {
 	for sandbox, network := range networks {
-		id := nsfile.AssignID(filepath.Join(netnsDir, sandbox))
-		n := s.visit(id, facts.Network, network)
-		if n != nil {
-			s.bridges[id] = true
-		}
+		s.visit(nsfile.AssignID(filepath.Join(netname.Dir, sandbox)), facts.Network, network)
 	}
 }
 
@@ -137,7 +135,6 @@ func (s *scanner) visitOverlays() {
 		if n == nil {
 			continue
 		}
-		s.bridges[t.Namespace] = true
 		for _, d := range n.devices {
 			if d.Index == t.Index && d.VXLAN != nil {
 				d.VXLAN.Swarm = t.Owner == vxlans.Swarm
@@ -187,7 +184,6 @@ func (s *scanner) followHostVeths(hostDevices []Device) {
 		switch {
 		case strings.HasPrefix(name, vxlans.OwnPrefix+"-"): // a network of overlayd that the options do not list
 			n.Role, n.Name = facts.Network, name
-			s.bridges[d.Linked] = true
 		case leadsToSwitch(d, n), s.leadsToRouter(d, n):
 			delete(s.visited, d.Linked)
 		}
@@ -218,8 +214,10 @@ func (s *scanner) leadsToRouter(veth Device, far *visitedNamespace) bool {
 
 // followBridgePorts visits the containers that are attached to the networks.
 func (s *scanner) followBridgePorts() {
-	for id := range s.bridges {
-		network := s.visited[id]
+	for _, network := range s.visited {
+		if network.Role == facts.Container { // so are all that this loop adds
+			continue
+		}
 		for _, d := range network.devices {
 			if d.Kind != "veth" || d.Linked == s.hostID {
 				continue

@@ -49,14 +49,8 @@ func isAttached(f nsfile.File, others []nsfile.File, kinds ...string) (attached 
 func Read(f nsfile.File, name string) *facts.Namespace {
 	n := &facts.Namespace{Inode: f.Inode, Path: f.Path, Role: facts.Container, Name: name}
 	err := Enter(n, func() error {
-		all, err := Devices(Here)
-		if err != nil {
-			return err
-		}
-		for _, d := range all {
-			n.Links = append(n.Links, d.Link)
-		}
-		return readTables(n)
+		_, err := readHere(n)
+		return err
 	})
 	if err != nil {
 		return nil
