@@ -1,11 +1,8 @@
 package facts
 
 import (
-	"encoding/binary"
 	"net/netip"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/starvation"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
@@ -89,16 +86,13 @@ func newDropSample(s vtep.DropSample) DropSample {
 	if len(frame) < header.EthernetLen {
 		return out
 	}
-	offsets := map[uint16]struct{ source, destination, size int }{
-		unix.ETH_P_IP:   {12, 16, 4},
-		unix.ETH_P_IPV6: {8, 24, 16},
-		unix.ETH_P_ARP:  {14, 24, 4},
-	}
-	etherType := binary.BigEndian.Uint16(frame[header.EthernetLen-2:])
-	at, packet := offsets[etherType], frame[header.EthernetLen:]
-	if len(packet) >= at.destination+at.size {
-		out.Source, _ = netip.AddrFromSlice(packet[at.source:][:at.size])
-		out.Destination, _ = netip.AddrFromSlice(packet[at.destination:][:at.size])
+	switch kind, packet := header.Ethernet(frame).EtherType(), frame[header.EthernetLen:]; {
+	case kind == header.EtherTypeIPv4 && len(packet) >= header.IPv4MinLen:
+		out.Source, out.Destination = header.IPv4(packet).Src(), header.IPv4(packet).Dst()
+	case kind == header.EtherTypeIPv6 && len(packet) >= header.IPv6Len:
+		out.Source, out.Destination = header.IPv6(packet).Src(), header.IPv6(packet).Dst()
+	case kind == header.EtherTypeARP && len(packet) >= header.ARPLen:
+		out.Source, out.Destination = header.ARP(packet).SenderIP(), header.ARP(packet).TargetIP()
 	}
 	return out
 }
