@@ -146,7 +146,7 @@ func checkStories(t *testing.T, rows ...storyRow) {
 		s.finish(s.now.Add(patience))
 		n := container(1, "web", web)
 		l := newListing([]*facts.Namespace{n, container(2, "db", db)})
-		l.addLedger(n, s.ledger, func() []string { return s.search })
+		l.addLedger(n, s.ledger, s.search)
 		losses := &facts.Losses{Namespace: 1, Drops: s.drops, Stalls: s.stalls}
 		l.addCalls(s.calls)
 		l.addDrops([]*facts.Losses{losses}, began, func(uint64) bool { return false })
@@ -349,7 +349,7 @@ func FuzzPacket(f *testing.F) {
 		}
 		l.finish(time.Now())
 		total := 0
-		for _, a := range l.attempts(func() []string { return []string{"local"} }) {
+		for _, a := range l.attempts([]string{"local"}) {
 			total += a.Total()
 		}
 		if total > 2 {

@@ -11,8 +11,8 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/resolver"
 )
 
-// attempts returns what the ledger has counted, and removes the search domains from l.names. search returns those domains.
-func (l *ledger) attempts(search func() []string) (all []*facts.Attempts) {
+// attempts returns what the ledger has counted, and removes the search domains from l.names.
+func (l *ledger) attempts(domains []string) (all []*facts.Attempts) {
 	queries := map[pair]*tally{}
 	servesNames := false
 	for who, t := range l.tallies {
@@ -22,10 +22,6 @@ func (l *ledger) attempts(search func() []string) (all []*facts.Attempts) {
 		}
 		servesNames = servesNames || who.inbound && who.server.Port() == dnsPort
 		all = append(all, who.attempts(t.outcomes))
-	}
-	var domains []string
-	if len(queries) > 0 {
-		domains = search()
 	}
 	for address, name := range l.names {
 		l.names[address] = slices.MinFunc(stems(name, domains), byLength)

@@ -31,7 +31,7 @@ func TestLookupsOfStoppedContainer(t *testing.T) {
 			l.tallies[who] = &tally{outcomes: map[facts.Outcome]int{outcome: 1}, works: works}
 		}
 		var got []string
-		for _, a := range l.attempts(l.guessDomains) {
+		for _, a := range l.attempts(l.guessDomains()) {
 			got = append(got, fmt.Sprint(a.Name, " ", a.Unsuccessful()))
 		}
 		slices.Sort(got)

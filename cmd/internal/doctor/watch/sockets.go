@@ -9,6 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/rawip"
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis/scan"
 	"github.com/overlayd/overlayd/internal/kernel/nldump"
 	"github.com/overlayd/overlayd/internal/kernel/route"
 )
@@ -32,18 +34,15 @@ func mayRefuse(n *facts.Namespace) bool {
 	return errRules != nil || errRoutes != nil || len(rules) > defaultRules || slices.ContainsFunc(routes, rejects)
 }
 
-// openQueries returns the connected UDP sockets to name servers, as pairs of their own address and the server's. glibc and Go wait
-// on one for 5 s without sending, which may be longer than the window.
-func openQueries() (all [][2]netip.AddrPort) {
+// openQueries returns the connected UDP sockets to name servers. glibc and Go wait on one for 5 s without sending, which may be longer
+// than the window.
+func openQueries() (all []pair) {
 	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
 		sockets, _ := netlink.SocketDiagUDP(family) // the kernel may lack sock_diag
 		for _, s := range sockets {
-			local, _ := netip.AddrFromSlice(s.ID.Source)
-			server, _ := netip.AddrFromSlice(s.ID.Destination)
 			if s.ID.DestinationPort == dnsPort {
-				all = append(all, [2]netip.AddrPort{
-					netip.AddrPortFrom(local.Unmap(), s.ID.SourcePort), netip.AddrPortFrom(server.Unmap(), dnsPort),
-				})
+				server := netip.AddrPortFrom(scan.Address(s.ID.Destination), dnsPort)
+				all = append(all, outbound(facts.UDP, scan.Address(s.ID.Source), server))
 			}
 		}
 	}
@@ -53,9 +52,9 @@ func openQueries() (all [][2]netip.AddrPort) {
 // askForRoot sends a name server a query that any server which reaches the outside can answer. It returns the socket, which has to stay
 // open for the response, and the error of sending.
 func askForRoot(server netip.Addr) (fd int, err error) {
-	family, to := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Port: dnsPort, Addr: server.As16()})
+	family := unix.AF_INET6
 	if server.Is4() {
-		family, to = unix.AF_INET, &unix.SockaddrInet4{Port: dnsPort, Addr: server.As4()}
+		family = unix.AF_INET
 	}
 	fd, err = unix.Socket(family, unix.SOCK_DGRAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -63,5 +62,5 @@ func askForRoot(server netip.Addr) (fd int, err error) {
 	}
 	const recursionDesired, typeNS, classIN = 1, 2, 1
 	query := append(be.AppendUint16(nil, uint16(rand.Uint32())), recursionDesired, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, typeNS, 0, classIN)
-	return fd, unix.Sendto(fd, query, 0, to)
+	return fd, unix.Sendto(fd, query, 0, rawip.Sockaddr(netip.AddrPortFrom(server, dnsPort)))
 }

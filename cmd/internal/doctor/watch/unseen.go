@@ -18,7 +18,7 @@ import (
 // listing is the attempts of a host's containers.
 type listing struct {
 	containers map[uint64]*facts.Namespace
-	owners     map[netip.Addr]*facts.Namespace
+	owners     map[netip.Addr]*facts.Namespace // nil for an address that several containers have
 	all        map[uint64][]*facts.Attempts
 	names      map[uint64]map[netip.Addr]string // what each container has looked up
 }
@@ -30,20 +30,17 @@ func newListing(namespaces []*facts.Namespace) *listing {
 		all:        map[uint64][]*facts.Attempts{},
 		names:      map[uint64]map[netip.Addr]string{},
 	}
-	shared := map[netip.Addr]bool{}
 	for _, n := range namespaces {
 		if n.Role != facts.Container {
 			continue
 		}
 		l.containers[n.Inode] = n
 		for _, a := range n.Addresses() {
-			shared[a] = shared[a] || l.owners[a] != nil && l.owners[a] != n
-			l.owners[a] = n
-		}
-	}
-	for a, ambiguous := range shared {
-		if ambiguous {
-			delete(l.owners, a)
+			if owner, taken := l.owners[a]; taken && owner != n {
+				l.owners[a] = nil
+			} else {
+				l.owners[a] = n
+			}
 		}
 	}
 	return l
@@ -63,9 +60,9 @@ func (l *listing) add(n *facts.Namespace, a *facts.Attempts) {
 	l.all[n.Inode] = append(l.all[n.Inode], a)
 }
 
-// addLedger records what the devices of a namespace have shown. search returns its search domains.
-func (l *listing) addLedger(n *facts.Namespace, seen *ledger, search func() []string) {
-	all := seen.attempts(search)
+// addLedger records what the devices of a namespace have shown. domains are its search domains.
+func (l *listing) addLedger(n *facts.Namespace, seen *ledger, domains []string) {
+	all := seen.attempts(domains)
 	l.names[n.Inode] = seen.names
 	for _, a := range all {
 		l.add(n, a)

@@ -275,7 +275,7 @@ func (w *Watcher) Result(evidence *facts.Evidence, own func(namespace uint64) bo
 	for _, t := range w.taps {
 		n := t.namespace
 		result.Sampled = result.Sampled || n.Role == facts.Container && (t.sampled || t.ledger.overfull)
-		l.addLedger(n, t.ledger, func() []string { return searchDomains(t, processes) })
+		l.addLedger(n, t.ledger, searchDomains(t, processes))
 		upstreams := sync.OnceValue(func() []netip.Addr { return resolver.Client{Path: n.Path, Processes: processes()}.Upstreams() })
 		for _, a := range l.all[n.Inode] {
 			a.Test = a.Name == "."
@@ -337,12 +337,12 @@ func (w *Watcher) addOpenQueries(l *listing, t *tap) {
 	}
 	_ = scan.Enter(t.namespace, func() error { // the container may have stopped
 		all := openQueries()
-		forwarded := slices.ContainsFunc(all, func(ends [2]netip.AddrPort) bool { return !ends[1].Addr().IsLoopback() })
-		for _, ends := range all {
-			if forwarded && resolver.IsDocker(ends[1].Addr()) { // it only waits for the other server
+		forwarded := slices.ContainsFunc(all, func(who pair) bool { return !who.server.Addr().IsLoopback() })
+		for _, who := range all {
+			if forwarded && resolver.IsDocker(who.server.Addr()) { // it only waits for the other server
 				continue
 			}
-			l.addUnseen(t.namespace, outbound(facts.UDP, ends[0].Addr(), ends[1]), facts.NoAnswer, 1)
+			l.addUnseen(t.namespace, who, facts.NoAnswer, 1)
 		}
 		return nil
 	})
