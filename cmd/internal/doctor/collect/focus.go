@@ -27,8 +27,10 @@ func findFocus(text string, containers []*facts.Namespace, s *facts.Snapshot) (*
 	switch named := withName(containers, text); {
 	case c != nil && c.Namespace != 0:
 		file, name = scan.FileOf(c), c.Name
-	case len(named) > 0:
-		return onlyOne(text, named)
+	case len(named) == 1:
+		return named[0], nil
+	case len(named) > 1:
+		return nil, api.Errorf(api.Invalid, "container", "%w", Ambiguous(text, named))
 	default:
 		file.Path = text
 		if !filepath.IsAbs(text) {
@@ -75,15 +77,13 @@ func withName(containers []*facts.Namespace, text string) []*facts.Namespace {
 	return nil
 }
 
-func onlyOne(text string, found []*facts.Namespace) (*facts.Namespace, error) {
-	if len(found) == 1 {
-		return found[0], nil
-	}
+// Ambiguous returns the error for a text that names several containers.
+func Ambiguous(text string, found []*facts.Namespace) error {
 	var choices []string
 	for _, n := range found {
 		choices = append(choices, fmt.Sprintf("%s (%s)", n.Path, n.Name))
 	}
-	return nil, api.Errorf(api.Invalid, "container", "%s may be any of %s: choose one", printable.Quote(text), printable.List(choices))
+	return fmt.Errorf("%s may be any of %s: choose one", printable.Quote(text), printable.List(choices))
 }
 
 // errStopped is the error for a focus that has not run all the time. state may be nil.

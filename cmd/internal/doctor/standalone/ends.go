@@ -241,20 +241,14 @@ func isTaskOf(container, text string) bool {
 
 // only returns the one container that matches.
 func (h *host) only(text string, match func(*facts.Namespace) bool) (*end, error) {
-	var found []*end
-	var paths []string
-	for _, n := range h.inner {
-		if n.Role == facts.Container && match(n) {
-			found, paths = append(found, endOf(n)), append(paths, fmt.Sprintf("%s (%s)", n.Path, n.Name))
-		}
-	}
+	found := slices.DeleteFunc(slices.Clone(h.inner), func(n *facts.Namespace) bool { return n.Role != facts.Container || !match(n) })
 	switch len(found) {
 	case 0:
 		return nil, errUnknown
 	case 1:
-		return found[0], nil
+		return endOf(found[0]), nil
 	}
-	return nil, fmt.Errorf("%s may be any of %s: choose one", printable.Quote(text), printable.List(paths))
+	return nil, collect.Ambiguous(text, found)
 }
 
 // at returns the namespace at a path. kind and name apply if it is not known otherwise.
