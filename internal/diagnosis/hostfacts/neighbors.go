@@ -82,17 +82,13 @@ func (n Neighbors) family() int {
 	return netlink.FAMILY_V4
 }
 
-// sysctl is the directory of a table's settings.
-func (n Neighbors) sysctl() string {
-	if n.family() == netlink.FAMILY_V6 {
-		return "net.ipv6.neigh.default"
-	}
-	return "net.ipv4.neigh.default"
-}
-
 // raise returns the fix that gives the table four times its size.
 func (n Neighbors) raise(root fs.FS) fix.Fix {
-	return fix.Sysctl(root, n.sysctl()+".gc_thresh3", 4*uint64(n.Limit))
+	limit := "net.ipv4.neigh.default.gc_thresh3"
+	if n.family() == netlink.FAMILY_V6 {
+		limit = "net.ipv6.neigh.default.gc_thresh3"
+	}
+	return fix.Sysctl(root, limit, 4*uint64(n.Limit))
 }
 
 func (s *State) neighbors(root fs.FS) (out []Finding) {

@@ -37,14 +37,8 @@ func (h Host) List(ctx context.Context) (all facts.Containers, err error) {
 		all = slices.DeleteFunc(all, func(c *facts.ContainerState) bool { return ofPodman.Find(c.ID) != nil })
 		all, err = append(all, ofPodman...), errors.Join(err, errPodman)
 	}
-	var running, stopped facts.Containers
-	for _, c := range all {
-		if c.Runs() {
-			running = append(running, c)
-		} else {
-			stopped = append(stopped, c)
-		}
-	}
+	running := slices.DeleteFunc(slices.Clone(all), func(c *facts.ContainerState) bool { return !c.Runs() })
+	stopped := slices.DeleteFunc(all, (*facts.ContainerState).Runs)
 	return append(running, stopped...), err
 }
 

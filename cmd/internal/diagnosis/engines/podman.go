@@ -1,6 +1,7 @@
 package engines
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -70,8 +71,5 @@ func podman(ctx context.Context, out any, args ...string) error {
 	if err == nil {
 		return nil
 	}
-	if errRun != nil {
-		err = errRun
-	}
-	return fmt.Errorf("`podman %s` fails: %w: %.200s", args[0], err, strings.TrimSpace(complaint.String()))
+	return fmt.Errorf("`podman %s` fails: %w: %.200s", args[0], cmp.Or(errRun, err), strings.TrimSpace(complaint.String()))
 }

@@ -75,9 +75,6 @@ func IsDocker(a netip.Addr) bool { return a == netip.AddrFrom4([4]byte{127, 0, 0
 // ByDocker reports whether the name server is Docker's.
 func (l Lookup) ByDocker() bool { return IsDocker(l.Server) }
 
-// ByOverlayd reports whether the name server is overlayd's.
-func (l Lookup) ByOverlayd() bool { return vtep.IsResolver(l.Server) }
-
 // denied reports whether the server says that the name has no address.
 func (l Lookup) denied() bool {
 	return l.Code == dns.RcodeToString[dns.RcodeNameError] || l.Code == dns.RcodeToString[dns.RcodeSuccess]
@@ -86,7 +83,7 @@ func (l Lookup) denied() bool {
 // lacksContainers reports whether the client was never meant to resolve the names of containers. A server of its own that is silent or
 // fails may be meant to.
 func (l Lookup) lacksContainers() bool {
-	if l.ByDocker() || l.ByOverlayd() {
+	if l.ByDocker() || vtep.IsResolver(l.Server) {
 		return false
 	}
 	return !l.Server.IsValid() || l.Inherited || l.denied()
