@@ -7,14 +7,28 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
 )
 
+// identity tells which namespaces of two scans are the same.
+type identity struct {
+	inode uint64
+	name  string
+}
+
+// identityOf falls back on the name, because a namespace whose file is not visible has no inode.
+func identityOf(n *facts.Namespace) identity {
+	if n.Inode == 0 {
+		return identity{name: n.Name}
+	}
+	return identity{inode: n.Inode}
+}
+
 // markChanging compares a scan with a later one.
 func markChanging(before, after []*facts.Namespace) {
-	later := map[uint64]*facts.Namespace{}
+	later := map[identity]*facts.Namespace{}
 	for _, n := range after {
-		later[n.Inode] = n
+		later[identityOf(n)] = n
 	}
 	for _, n := range before {
-		l := later[n.Inode]
+		l := later[identityOf(n)]
 		n.Changing = l == nil || !maps.Equal(configuration(n), configuration(l))
 		if l != nil {
 			n.Neighbors, n.FDB = l.Neighbors, l.FDB // the probes have made the kernel resolve addresses

@@ -41,3 +41,19 @@ func TestBridgeHasItsLaterAddress(t *testing.T) {
 		t.Errorf("it has %s", got)
 	}
 }
+
+func TestNamespacesWithoutInodesAreNotMixedUp(t *testing.T) {
+	scan := func() []*facts.Namespace {
+		return []*facts.Namespace{
+			{Role: facts.Overlay, Name: "with VNI 4097", Links: []facts.Link{{Index: 2, MTU: 1450, VXLAN: new(facts.VXLAN)}}},
+			{Role: facts.Overlay, Name: "with VNI 4098", Links: []facts.Link{{Index: 3, MTU: 1450, VXLAN: new(facts.VXLAN)}}},
+		}
+	}
+	first := scan()
+	markChanging(first, scan())
+	for _, n := range first {
+		if n.Changing {
+			t.Errorf("the overlay %s counts as changing", n.Name)
+		}
+	}
+}
