@@ -14,7 +14,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
-	"github.com/overlayd/overlayd/cmd/internal/diagnosis/scan"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/verdict"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/kernel/netdev"
@@ -73,7 +72,7 @@ func routeOfFlow(f Flow, in string) (*RouteChoice, error) {
 	// The lists below only add details, so their errors do not count.
 	own, _ := nldump.Addresses(out, family)
 	for _, a := range own {
-		if p := prefixOf(a.IPNet); p.Masked() == w.Route && !r.gateway.IsValid() {
+		if p := routes.Prefix(a.IPNet); p.Masked() == w.Route && !r.gateway.IsValid() {
 			w.Address = cmp.Or(w.Address, p)
 		}
 	}
@@ -161,15 +160,10 @@ func RouteType(err error) string {
 	return ""
 }
 
-func prefixOf(n *net.IPNet) netip.Prefix {
-	bits, _ := n.Mask.Size()
-	return netip.PrefixFrom(scan.Address(n.IP), bits)
-}
-
 // selecting returns the first rule that sends a packet without a mark to a table, or nil.
 func selecting(rules []netlink.Rule, table int, f Flow, in string) *netlink.Rule {
 	covers := func(n *net.IPNet, ports *netlink.RulePortRange, end netip.AddrPort) bool {
-		hasAddress := n == nil || prefixOf(n).Contains(end.Addr())
+		hasAddress := n == nil || routes.Prefix(n).Contains(end.Addr())
 		hasPort := ports == nil || ports.Start <= end.Port() && end.Port() <= ports.End
 		return hasAddress && hasPort
 	}
