@@ -205,7 +205,17 @@ func TestDoctorAloneConntrack(t *testing.T) {
 	var server net.Listener
 	on(t, hosts[1].host, func() (err error) { server, err = net.Listen("tcp4", hosts[1].address()+":5432"); return err })
 	defer server.Close()
-	settled(t, "a full table to stop connections", func() (bool, string) { return !dials(h, server.Addr().String(), 3*time.Second), "" })
+	// The connections stay open, because the kernel's garbage collector evicts closed ones from a table that is over 95 % full.
+	settled(t, "a full table to stop connections", func() (bool, string) {
+		err := h.Do(func() error {
+			c, err := net.DialTimeout("tcp", server.Addr().String(), 3*time.Second)
+			if err == nil {
+				t.Cleanup(func() { c.Close() })
+			}
+			return err
+		})
+		return err != nil, ""
+	})
 	fix := fixIn(t, examine(t, h, "", 0), "1. Loss", "go to TCP port 5432")
 	if out, err := exec.Command("busybox", strings.Fields(fix)...).CombinedOutput(); err != nil || !dials(h, server.Addr().String(), 3*time.Second) {
 		t.Errorf("%s does not help: %v, %s", fix, err, out)
