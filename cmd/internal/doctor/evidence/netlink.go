@@ -11,6 +11,13 @@ import (
 	"github.com/overlayd/overlayd/internal/kernel/rtnl"
 )
 
+// dumpSockets calls each for the messages that answer a sock_diag request. A failure ends the list.
+func dumpSockets(request []byte, each func(message []byte)) {
+	r := nl.NewNetlinkRequest(unix.SOCK_DIAG_BY_FAMILY, unix.NLM_F_DUMP)
+	r.AddRawData(request)
+	_ = r.ExecuteIter(unix.NETLINK_SOCK_DIAG, 0, func(message []byte) bool { each(message); return true })
+}
+
 // attributes yields the netlink attributes that follow a header of the given length.
 func attributes(message []byte, header int) iter.Seq2[uint16, []byte] {
 	return rtnl.All(message[min(header, len(message)):])

@@ -5,7 +5,6 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
@@ -25,19 +24,16 @@ type socket struct {
 
 const allStates = 1<<(unix.BPF_TCP_CLOSING+1) - 1
 
-// sockets calls each for the sockets of the calling thread's namespace whose state has a bit in states. A failure ends the list.
+// sockets calls each for the sockets of the calling thread's namespace whose state has a bit in states.
 func sockets(protocol byte, states uint32, each func(socket)) {
 	for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
 		request := make([]byte, 56) // struct inet_diag_req_v2
 		request[0], request[1], request[2] = family, protocol, 1<<(attrMemory-1)|1<<(attrInfo-1)
 		binary.NativeEndian.PutUint32(request[4:], states)
-		dump := nl.NewNetlinkRequest(unix.SOCK_DIAG_BY_FAMILY, unix.NLM_F_DUMP)
-		dump.AddRawData(request)
-		_ = dump.ExecuteIter(unix.NETLINK_SOCK_DIAG, 0, func(m []byte) bool {
+		dumpSockets(request, func(m []byte) {
 			if s, ok := parseSocket(m, protocol == unix.IPPROTO_TCP); ok {
 				each(s)
 			}
-			return true
 		})
 	}
 }
