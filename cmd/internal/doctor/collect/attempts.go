@@ -121,7 +121,7 @@ func (c *attempts) list(ctx context.Context) {
 	w.Attempts = slices.DeleteFunc(w.Attempts, func(a *facts.Attempts) bool { return !c.counts(a) })
 	if c.focus != nil {
 		w.Containers = 1
-		w.Attempts = withoutDuplicates(w.Attempts, c.focus.Published)
+		w.Attempts = withoutDuplicates(&s.Host, c.focus, w.Attempts)
 	}
 	if quiet {
 		w.Attempts = append(w.Attempts, c.site().Tests(c.focus)...)
@@ -186,13 +186,19 @@ func (c *attempts) finish(ctx context.Context) error {
 
 // withoutDuplicates lists the attempts to a published port once. The host sees what the client gets, unless the container has seen
 // them fail after the handshake.
-func withoutDuplicates(all []*facts.Attempts, published []facts.Published) []*facts.Attempts {
+func withoutDuplicates(host *facts.Namespace, f *facts.Focus, all []*facts.Attempts) []*facts.Attempts {
 	atHost := slices.DeleteFunc(slices.Clone(all), func(a *facts.Attempts) bool { return a.Container != "" })
 	return slices.DeleteFunc(all, func(a *facts.Attempts) bool {
 		if a.Container == "" || !a.Inbound || a.Outcomes[facts.Stalled] > 0 {
 			return false
 		}
-		i := slices.IndexFunc(atHost, func(h *facts.Attempts) bool { return mayBecome(h, a, published) })
+		i := slices.IndexFunc(atHost, func(h *facts.Attempts) bool {
+			if h.Client != a.Client || h.Protocol != a.Protocol {
+				return false
+			}
+			port, leads := portInFocus(host, f, h)
+			return leads && port == a.Server.Port()
+		})
 		if i < 0 {
 			return false
 		}
@@ -201,14 +207,4 @@ func withoutDuplicates(all []*facts.Attempts, published []facts.Published) []*fa
 		h.Lost = a.Lost || replyStaysOnHost
 		return true
 	})
-}
-
-// mayBecome reports whether attempts at the host may be those that arrive in a container. The target of a port is unknown if a
-// program other than the container's engine publishes it.
-func mayBecome(atHost, inside *facts.Attempts, published []facts.Published) bool {
-	if atHost.Client != inside.Client || atHost.Protocol != inside.Protocol {
-		return false
-	}
-	i := slices.IndexFunc(published, func(p facts.Published) bool { return p.Covers(atHost.Protocol, atHost.Server) })
-	return i < 0 || published[i].To == inside.Server.Port()
 }

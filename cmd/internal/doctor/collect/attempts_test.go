@@ -5,15 +5,45 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/google/nftables"
+	"golang.org/x/sys/unix"
+
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
+	"github.com/overlayd/overlayd/internal/netfilter/firewall"
+	"github.com/overlayd/overlayd/internal/netfilter/nft"
+	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// One client sends one-way datagrams to one published port, and gets replies from another.
-func TestDuplicatesOfTwoPorts(t *testing.T) {
-	published := []facts.Published{
+func TestDuplicatesOfPublishedPorts(t *testing.T) {
+	focus := &facts.Focus{Published: []facts.Published{
 		{Protocol: facts.UDP, At: netip.MustParseAddrPort("0.0.0.0:9125"), To: 8125},
 		{Protocol: facts.UDP, At: netip.MustParseAddrPort("0.0.0.0:1123"), To: 123},
-	}
+	}}
+	checkTwoPorts(t, withAddress("", "192.0.2.1/24"), focus)
+}
+
+// The ports are known only from the host's DNAT rules, as when the operator has written them.
+func TestDuplicatesOfTranslatedPorts(t *testing.T) {
+	linktest.Enter(t)
+	container := netip.MustParseAddr("10.42.0.2")
+	_, err := nft.With(nftables.TableFamilyIPv4, "nat", func(table *nft.Table) (nft.Change, error) {
+		return table.Apply(&nft.Ruleset{Chains: []nft.Chain{{
+			Chain: nft.BaseChain("PREROUTING", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, nftables.ChainPriorityNATDest),
+			Rules: func(r *nft.Rules) {
+				r.Add("", nft.Protocol(unix.IPPROTO_UDP), nft.ToPort(9125), nft.LoadPort(8125), nft.DNAT(container))
+				r.Add("", nft.Protocol(unix.IPPROTO_UDP), nft.ToPort(1123), nft.LoadPort(123), nft.DNAT(container))
+			},
+		}}})
+	})
+	linktest.Must(t, err)
+	host := withAddress("", "192.0.2.1/24")
+	host.Firewall, err = firewall.Read(nil)
+	linktest.Must(t, err)
+	checkTwoPorts(t, host, &facts.Focus{Addresses: []netip.Addr{container}})
+}
+
+// checkTwoPorts has a client that sends one-way datagrams to one port of the host, and gets replies from another.
+func checkTwoPorts(t *testing.T, host *facts.Namespace, focus *facts.Focus) {
 	seen := func(container, server string, outcome facts.Outcome) *facts.Attempts {
 		return &facts.Attempts{
 			Container: container, Inbound: true, Protocol: facts.UDP, Client: netip.MustParseAddr("198.51.100.7"),
@@ -27,7 +57,7 @@ func TestDuplicatesOfTwoPorts(t *testing.T) {
 		}
 		inside := []*facts.Attempts{seen("web", "10.42.0.2:8125", facts.NoAnswer), seen("web", "10.42.0.2:123", facts.Answered)}
 
-		got := withoutDuplicates(append(inside, oneWay, answered), published)
+		got := withoutDuplicates(host, focus, append(inside, oneWay, answered))
 		if !slices.Equal(got, []*facts.Attempts{oneWay, answered}) {
 			t.Errorf("replies leave the host: %v; it lists %d attempts, want those of the host", repliesLeave, len(got))
 		}

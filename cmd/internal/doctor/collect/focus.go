@@ -121,24 +121,43 @@ func concernsFocus(host *facts.Namespace, f *facts.Focus, a *facts.Attempts) boo
 		return a.Meant.Container == f.Name
 	case a.Protocol == facts.DNS && a.Name == f.Name:
 		return a.Unsuccessful() > 0
-	case host.Owner(to) == nil || to.IsLoopback() && a.Container != "":
+	case to.IsLoopback() && a.Container != "":
 		return false
 	}
-	covers := func(p facts.Published) bool { return p.Covers(a.Protocol, a.Server) }
-	return slices.ContainsFunc(f.Published, covers) || translatesTo(host, f, a)
+	_, leads := portInFocus(host, f, a)
+	return leads
 }
 
-// translatesTo reports whether the host's DNAT rules lead some attempts to the focus. That finds the ports that other programs publish.
-func translatesTo(host *facts.Namespace, f *facts.Focus, a *facts.Attempts) bool {
+// portInFocus returns the port of the focus to which some attempts lead, and false if they lead elsewhere.
+func portInFocus(host *facts.Namespace, f *facts.Focus, a *facts.Attempts) (uint16, bool) {
+	if slices.Contains(f.Addresses, a.Server.Addr()) {
+		return a.Server.Port(), true
+	}
+	if host.Owner(a.Server.Addr()) == nil {
+		return 0, false
+	}
+	for _, p := range f.Published {
+		if p.Covers(a.Protocol, a.Server) {
+			return p.To, true
+		}
+	}
+	for _, target := range dnatTargets(host, a) {
+		if slices.Contains(f.Addresses, target.Addr()) {
+			return target.Port(), true
+		}
+	}
+	return 0, false
+}
+
+// dnatTargets returns where the host's DNAT rules lead some attempts. That finds the ports that other programs publish.
+func dnatTargets(host *facts.Namespace, a *facts.Attempts) []netip.AddrPort {
 	if host.Firewall == nil {
-		return false
+		return nil
 	}
 	p := firewall.Packet{
 		In: host.Owner(a.Server.Addr()).Name, Src: a.Client, Dst: a.Server.Addr(), Protocol: a.Protocol.Number(),
 		SrcPort: 49152, DstPort: a.Server.Port(), ToLocal: true,
 	}
 	nat := host.Firewall.Only(func(c *firewall.Chain) bool { return c.NAT })
-	return slices.ContainsFunc(nat.Through(p, firewall.Prerouting).Targets, func(target netip.AddrPort) bool {
-		return slices.Contains(f.Addresses, target.Addr())
-	})
+	return nat.Through(p, firewall.Prerouting).Targets
 }
