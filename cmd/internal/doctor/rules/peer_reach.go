@@ -36,12 +36,23 @@ func allAre(all []vtep.CandidateStatus, state pathmtu.State) bool {
 	})
 }
 
+// failedTest reports whether no test packet came back. The probes may take longer to give up, as on a slow line or a busy host.
+func (l *link) failedTest() bool {
+	return !l.local.Tested.IsZero() && len(l.path.Tests) > 0 && l.path.Tests[0].Back == 0
+}
+
+// undecided reports whether the peer counts as reachable only by answers from before the test. A node of 0.1.0 answers no test packets,
+// but it answers the probes that confirm the path MTU during a test.
+func (l *link) undecided() bool {
+	confirmed := l.path.LearnedAt.After(l.local.Tested)
+	return l.failedTest() && l.has(pathmtu.StateReachable) && !confirmed
+}
+
 // reach finds out why a peer does not answer.
 func (l *link) reach() {
 	n, port := l.node, l.daemon.Port
 	noRoute := allAre(l.path.Candidates, pathmtu.StateNoRoute)
-	failedTest := !l.local.Tested.IsZero() && len(l.path.Tests) > 0 && l.path.Tests[0].Back == 0 // probes may take longer to give up
-	failsBothPlanes := failedTest && n.Contact > facts.Answers
+	failsBothPlanes := l.failedTest() && n.Contact > facts.Answers
 	reportedDown := n.Down && !l.has(pathmtu.StateReachable)
 	unreachable := l.silent() || noRoute || failsBothPlanes || reportedDown
 	alive := n.Contact == facts.Answers || n.Contact == facts.NotContacted && n.Alive

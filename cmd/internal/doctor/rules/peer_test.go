@@ -2,12 +2,14 @@ package rules
 
 import (
 	"net/netip"
+	"strings"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
+	"github.com/overlayd/overlayd/dataplane/probe"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
@@ -92,4 +94,29 @@ func TestPeerSymptoms(t *testing.T) {
 			d.Paths[0].PathMTU, d.Paths[0].Candidates[0].Untold = 1400, true
 		}, "risk icmp_filtered", "ip route replace 192.0.2.2 dev eth0 mtu 1400"},
 	)
+}
+
+func TestPathWithoutAnswerIsNotPassedAsHealthy(t *testing.T) {
+	const undecided = "whether VXLAN reaches h2"
+	for name, c := range map[string]struct {
+		back      int
+		confirmed time.Duration // after the start of the test
+		state     string
+		noted     bool
+	}{
+		"the probes still wait":     {0, -time.Minute, "reachable", true},
+		"the test came back":        {3, -time.Minute, "reachable", false},
+		"a node that knows no test": {0, time.Second, "reachable", false},
+		"the probes have given up":  {0, -time.Minute, "lost", false},
+	} {
+		s := withPeer(flannelHost())
+		path := &s.Daemon.Paths[0]
+		path.Tests = []pathmtu.TestResult{{Shape: probe.ShapePlain, Sent: 3, Back: c.back}}
+		path.LearnedAt = s.Tested.Add(c.confirmed)
+		path.Candidates[0].State = c.state
+		notes := strings.Join(Diagnose(s).Notes, "\n")
+		if strings.Contains(notes, undecided) != c.noted {
+			t.Errorf("%s: want a note: %v; got %q", name, c.noted, notes)
+		}
+	}
 }
