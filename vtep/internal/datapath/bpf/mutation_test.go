@@ -37,7 +37,7 @@ var unobservable = []string{
 	`: p\.Write(At)?\(.*"lost"\).*, never$`,
 	`shortcut: p\.Write\(dstAt, .*, never$`,
 	`decapsulate: p\.adjustRoom\(.*"lost"\).*, never$`,
-	`^splitBatch > pushEthernet: .*, never$`,
+	`^toTransit > pushEthernet: .*, never$`,
 	`checkMSS: asm.JNE.Imm\(asm.R0, 0, fail\).*, never$`,
 	// The target is the next instruction.
 	`noteSegmentSize: b\.WriteAt\(`,
@@ -46,6 +46,8 @@ var unobservable = []string{
 	// The jump only saves writing the same value again.
 	`noteSeen: .*, never$`,
 	`unlessReceiver\(sharedGateway, unchanged\), never$`,
+	// While a daemon runs, checkSize has refused every UDP GSO packet. The jump only saves the later checks.
+	`^arriveOver > splitInnerUDP: p\.ifAlive\(end\), never$`,
 	// A remote station has no port, and neither a multicast nor the zero address is a station.
 	`^checkPort > checkSender: asm.JNE.Imm\(asm.R1, local,.*, never$`,
 	`^(checkAsker|checkLocalSender) > checkUnicast: asm.JSet.*, never$`,

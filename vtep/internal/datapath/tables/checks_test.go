@@ -406,16 +406,15 @@ func TestOuterHeaderChecks(t *testing.T) {
 	}, rows[1:]...), byVPN4, byVPN6)
 }
 
-// A packet from a VPN device gets an Ethernet header before it goes on. A veth stands in for the TAP and the transit veth.
-func TestVPNDeliveryChecks(t *testing.T) {
-	linktest.Enter(t)
+// standIn makes a veth that stands in for the TAP and the transit veth. arrives waits for a frame there.
+func standIn(t *testing.T) (tapIndex int, arrives func(want []byte)) {
 	const transit = 6
 	linktest.Must(t, netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "transit", Index: transit}, PeerName: "tap"}))
 	tap := linktest.Device(t, "tap")
 	linktest.Must(t, netlink.LinkSetUp(tap), netlink.LinkSetUp(linktest.Device(t, "transit")))
 	linktest.Carrier(t, "tap", "transit")
-	socket, s := bpftest.Socket(t, tap.Attrs().Index, unix.ETH_P_ALL), newScene(t, Config{})
-	arrives := func(want []byte) {
+	socket := bpftest.Socket(t, tap.Attrs().Index, unix.ETH_P_ALL)
+	return tap.Attrs().Index, func(want []byte) {
 		t.Helper()
 		got := make([]byte, 2048)
 		linktest.Await(t, fmt.Sprintf("frame %x", want), func() bool {
@@ -423,9 +422,16 @@ func TestVPNDeliveryChecks(t *testing.T) {
 			return err == nil && bytes.Equal(got[:n], want)
 		})
 	}
+}
+
+// A packet from a VPN device gets an Ethernet header before it goes on.
+func TestVPNDeliveryChecks(t *testing.T) {
+	linktest.Enter(t)
+	tap, arrives := standIn(t)
+	s := newScene(t, Config{})
 	onTAP := func(s *scene) {
 		hostTAP(s)
-		linktest.Must(t, s.mirror.Enable(Target{TAP: tap.Attrs().Index}))
+		linktest.Must(t, s.mirror.Enable(Target{TAP: tap}))
 	}
 	for _, w := range []way{byVPN6, byVPN4} {
 		for _, frame := range [][]byte{tcp4(opts{DstMAC: tapMAC, Payload: 9}), tcp6(opts{DstMAC: tapMAC, Payload: 9})} {
@@ -441,6 +447,19 @@ func TestVPNDeliveryChecks(t *testing.T) {
 	batch := wrapped(vteps[0], locals[false], sources[0], 0, slices.Concat(frame, make([]byte, header.VXLANLen), frame))
 	s.tun.Receive(bpftest.Packet{Data: batch, GSOSize: header.VXLANLen + len(frame)})
 	arrives(patch(batch, 0, make([]byte, 12)...))
+}
+
+// Without a daemon, a GSO packet with UDP inside goes from a VPN device to the transit veth, if it would keep its tunnel GSO type.
+func TestVPNInnerUDPChecks(t *testing.T) {
+	linktest.Enter(t)
+	_, arrives := standIn(t)
+	s := newScene(t, Config{keepsTunnelMarks: true})
+	s.check([]check{{"single packet", udp4(opts{}), fast, nil}}, byVPN4) // it also attaches the program to the device
+	s.populate(false, shapes["isolated"])
+	s.alive(false)
+	packet := wrapped(vteps[0], locals[false], sources[0], 0, udp4(opts{Payload: 1500}))
+	s.tun.Receive(bpftest.Packet{Data: packet, GSOSize: 1000})
+	arrives(patch(packet, 0, make([]byte, 12)...))
 }
 
 func TestArriveChecks(t *testing.T) {
@@ -461,7 +480,7 @@ func TestArriveChecks(t *testing.T) {
 	batch := func(first []byte) []byte { return slices.Concat(first, make([]byte, header.VXLANLen), first) }
 	segmentsOf := func(size int) given { return func(s *scene) { s.packet.GSOSize = size } }
 	batchOf := func(size int) given { return segmentsOf(header.VXLANLen + size) }
-	datagrams := udp4(opts{Payload: 2000})
+	datagrams, datagramsToHost := udp4(opts{Payload: 2000}), udp4(opts{DstMAC: tapMAC, Payload: 2000})
 	newScene(t, Config{keepsTunnelMarks: true}).check(slices.Concat([]check{
 		{"sender behind another peer", frame, refused, stationAt(1, sender, frametest.IP4(1))},
 		{"sender on this host", frame, refused, stationAt(fdb.Local, sender, frametest.IP4(1))},
@@ -497,6 +516,7 @@ func TestArriveChecks(t *testing.T) {
 		{"single packet for the gateway interface", frame, fast, toGateway},
 
 		{"GSO packet with UDP inside", datagrams, fates{queued, split}, segmentsOf(1000)},
+		{"GSO packet with UDP inside for a TAP on the host", datagramsToHost, workersFirst, both(hostTAP, gso(1000))},
 		{"GSO packet with UDP inside that is too long", datagrams, refused, segmentsOf(1403)},
 		{"merged UDP segments that the first header does not cover", slices.Concat(datagrams, make([]byte, 1000)), refused, segmentsOf(1000)},
 		{"single packet with UDP inside", udp4(opts{}), fast, nil},
