@@ -154,6 +154,26 @@ func TestDivertedByRealRules(t *testing.T) {
 	}
 }
 
+// kube-proxy's DNAT rules for a Service with session affinity record the client. They apply to every packet.
+func TestRecentBeforeDNAT(t *testing.T) {
+	for match, diverted := range map[string]bool{"--set": false, "! --set": false, "--rcheck": true} {
+		for _, tool := range []string{"iptables-nft", "iptables-legacy"} {
+			t.Run(tool+" "+match, func(t *testing.T) {
+				linktest.Need(t, tool)
+				linktest.Enter(t)
+				sh(t, fmt.Sprintf("%s -t nat -A PREROUTING -p tcp -m recent %s -j DNAT --to 192.0.2.7", tool, match))
+				p := syn("192.0.2.", 80)
+				p.ToLocal = false
+				r := predict(t, p)
+				mayMatch := match != "! --set"
+				if (r.Diverted != nil) != diverted || (len(r.Targets) > 0) != mayMatch {
+					t.Errorf("diverted by %v, to %v", r.Diverted, r.Targets)
+				}
+			})
+		}
+	}
+}
+
 func TestResult(t *testing.T) {
 	input := func(rules string) string {
 		return "nft 'table inet t { chain i { type filter hook input priority 0; " + rules + "; }; }'"

@@ -32,6 +32,9 @@ func (i info) hasPorts(p *Packet, inverted byte) truth {
 	return min(i.hasPort(p.SrcPort, 0, 2).unless(inverted&1 != 0), i.hasPort(p.DstPort, 4, 6).unless(inverted&2 != 0))
 }
 
+// recentSet is XT_RECENT_SET. Such a match only records the address, so every packet passes it. kube-proxy uses it for session affinity.
+const recentSet = 1 << 1
+
 // match returns the step for a match of iptables.
 func match(name string, revision int, i info) step {
 	selective := i.selects(name)
@@ -43,6 +46,8 @@ func match(name string, revision int, i info) step {
 			return yes
 		case name == "statistic", name == "limit", name == "hashlimit":
 			return byChance(e)
+		case name == "recent" && i.u8(8)&recentSet != 0:
+			return yes.unless(i.u8(9) != 0)
 		case name == "length":
 			e.rule.Sized = true
 		case name == "rt", name == "frag": // extension headers of IPv6
