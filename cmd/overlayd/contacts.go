@@ -25,6 +25,9 @@ const (
 	maxSampled = 2  // further workers that a test contacts
 )
 
+// decideTime is how long after the start of a test a report waits for undecided paths. Other nodes wait 8 s for the report.
+const decideTime = 6 * time.Second
+
 // leaderTime limits the question for the leader. The silent manager always uses it up.
 const leaderTime = 500 * time.Millisecond
 
@@ -113,8 +116,9 @@ func (c *contact) reachAt(ctx context.Context, a netip.Addr) facts.Contact {
 	return facts.Silent
 }
 
-// confirm contacts the nodes that failed a test, waits briefly for late probe replies, and returns the paths.
-func (all contacts) confirm(ctx context.Context, paths func() []vtep.PathStatus) []vtep.PathStatus {
+// confirm contacts the nodes that failed the test that began at a time. It waits for late probe replies and for probes that have
+// not timed out yet, and returns the paths.
+func (all contacts) confirm(ctx context.Context, began time.Time, paths func() []vtep.PathStatus) []vtep.PathStatus {
 	const timeout, every = time.Second, 100 * time.Millisecond
 	end := time.Now().Add(timeout)
 	all.reach(ctx, paths(), func(p vtep.PathStatus) bool { return unanswered(p) || len(p.Tests) > 0 && p.Tests[0].Back == 0 }, false)
@@ -129,7 +133,9 @@ func (all contacts) confirm(ctx context.Context, paths func() []vtep.PathStatus)
 	for {
 		now := paths()
 		someSilent := slices.ContainsFunc(now, func(p vtep.PathStatus) bool { return all[p.Peer] != nil && unanswered(p) })
-		if !someSilent || time.Now().After(end) || !loop.Sleep(ctx, every) {
+		someUndecided := slices.ContainsFunc(now, func(p vtep.PathStatus) bool { return rules.Undecided(p, began) })
+		waits := someSilent && !time.Now().After(end) || someUndecided && time.Since(began) < decideTime
+		if !waits || !loop.Sleep(ctx, every) {
 			return now
 		}
 	}

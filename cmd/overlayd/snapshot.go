@@ -41,7 +41,7 @@ func (n *node) snapshot(ctx context.Context, e examination) (*facts.Snapshot, er
 			}
 		})
 	}
-	d := n.daemonFacts(ctx, e)
+	d := n.daemonFacts(ctx, e, begin)
 	kernel.Wait()
 	if err != nil && e.container != "" {
 		return nil, err
@@ -110,7 +110,7 @@ func (n *node) volumes() *volumes.Collector {
 }
 
 // daemonFacts is the collector for what only the daemon knows.
-func (n *node) daemonFacts(ctx context.Context, e examination) *facts.Daemon {
+func (n *node) daemonFacts(ctx context.Context, e examination, begin time.Time) *facts.Daemon {
 	var (
 		test       = e.test
 		d          = new(facts.Daemon)
@@ -144,7 +144,7 @@ func (n *node) daemonFacts(ctx context.Context, e examination) *facts.Daemon {
 		if slices.ContainsFunc(d.Problems, ofManagers) {
 			work.Go(askCluster)
 		}
-		d.Paths = others.confirm(ctx, n.tun.Paths)
+		d.Paths = others.confirm(ctx, begin, n.tun.Paths)
 		work.Wait()
 	}
 	if n.member != nil {

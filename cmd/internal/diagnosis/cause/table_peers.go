@@ -18,6 +18,7 @@ const (
 	ControlPortFirewall    ID = "control_port.firewall"
 	PeerProblem            ID = "peer.problem"
 	PeerSilent             ID = "peer_silent"
+	PeerUndecided          ID = "peer_silent.undecided"
 	OutsideUnderlay        ID = "outside_underlay"
 	Underlay               ID = "underlay"
 	UnderlayNoAddress      ID = "underlay.no_address"
@@ -151,6 +152,13 @@ var _ = register([]Entry{
 		Problem:  "{peers}: packets were sent there, and nothing has ever come back",
 		Effect:   "containers behind it may be unreachable",
 		Fix:      "check that it runs, that it has this host among its peers, and that UDP port {port} is open between them",
+	},
+	{
+		ID:       PeerUndecided,
+		Severity: risk,
+		Problem:  "{peers}: no test packet has come back, and the path probes have not timed out yet",
+		Effect:   "it is unknown whether containers reach each other over that path",
+		Fix:      "run doctor again; if the finding stays, look for a full uplink or a busy host, and check that UDP port {port} is open",
 	},
 	{
 		ID:       OutsideUnderlay,

@@ -8,10 +8,10 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
+	"github.com/overlayd/overlayd/cmd/internal/doctor/merge"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/probe"
-	"github.com/overlayd/overlayd/internal/text/printable"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
@@ -27,19 +27,14 @@ func peerSymptoms(s *facts.Snapshot, d *facts.Daemon, r *report) {
 	}
 	// Workers need not reach each other's control ports. But if a needed one is closed, the others tell which host is at fault.
 	controlFails := slices.ContainsFunc(all, func(l *link) bool { return l.node.Needed && l.controlClosed() })
-	var undecided []string
 	for _, l := range all {
 		l.node.Needed = l.node.Needed || controlFails
 		l.reach()
-		if len(l.symptoms) == 0 && l.undecided() {
-			undecided = append(undecided, l.name())
+		if len(l.symptoms) == 0 && Undecided(l.path, s.Tested) {
+			l.add(merge.Other, cause.PeerUndecided.With(l.ports()))
 		}
 		l.quality()
 		r.Symptoms = append(r.Symptoms, l.symptoms...)
-	}
-	if len(undecided) > 0 {
-		r.note("Left out: whether VXLAN reaches %s. No test packet came back, and the probes have not timed out yet. Run doctor again.",
-			printable.List(undecided))
 	}
 	if !s.Tested.IsZero() {
 		r.Paths = pathTest(s.Node, all)
@@ -105,11 +100,10 @@ func (l *link) add(kind string, found cause.Cause) {
 		return
 	}
 	l.symptoms = append(l.symptoms, &peerv1.Symptom{
-		Kind: kind, Peer: l.name(), Address: l.address.String(), Heard: l.path.Heard.After(l.local.Tested), Finding: found.Finding(),
+		Kind: kind, Peer: cmp.Or(l.node.Name, l.address.String()), Address: l.address.String(), Heard: l.path.Heard.After(l.local.Tested),
+		Finding: found.Finding(),
 	})
 }
-
-func (l *link) name() string { return cmp.Or(l.node.Name, l.address.String()) }
 
 // answersBy reports whether the peer answers on a candidate of some kind.
 func (l *link) answersBy(kind func(vtep.CandidateStatus) bool) bool {

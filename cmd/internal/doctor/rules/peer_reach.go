@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/cause"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
@@ -36,23 +37,23 @@ func allAre(all []vtep.CandidateStatus, state pathmtu.State) bool {
 	})
 }
 
-// failedTest reports whether no test packet came back. The probes may take longer to give up, as on a slow line or a busy host.
-func (l *link) failedTest() bool {
-	return !l.local.Tested.IsZero() && len(l.path.Tests) > 0 && l.path.Tests[0].Back == 0
+// failedTest reports whether nothing has come back since a test began. Probes count too: on a slow line, test packets return after the
+// test has ended, and a node of 0.1.0 answers none.
+func failedTest(p vtep.PathStatus, began time.Time) bool {
+	confirmed := slices.ContainsFunc(p.Candidates, isReachable) && p.LearnedAt.After(began)
+	return !began.IsZero() && len(p.Tests) > 0 && p.Tests[0].Back == 0 && !confirmed
 }
 
-// undecided reports whether the peer counts as reachable only by answers from before the test. A node of 0.1.0 answers no test packets,
-// but it answers the probes that confirm the path MTU during a test.
-func (l *link) undecided() bool {
-	confirmed := l.path.LearnedAt.After(l.local.Tested)
-	return l.failedTest() && l.has(pathmtu.StateReachable) && !confirmed
+// Undecided reports whether a peer has failed the test that began at a time, while its probes have not timed out yet.
+func Undecided(p vtep.PathStatus, began time.Time) bool {
+	return failedTest(p, began) && slices.ContainsFunc(p.Candidates, isReachable)
 }
 
 // reach finds out why a peer does not answer.
 func (l *link) reach() {
 	n, port := l.node, l.daemon.Port
 	noRoute := allAre(l.path.Candidates, pathmtu.StateNoRoute)
-	failsBothPlanes := l.failedTest() && n.Contact > facts.Answers
+	failsBothPlanes := failedTest(l.path, l.local.Tested) && n.Contact > facts.Answers
 	reportedDown := n.Down && !l.has(pathmtu.StateReachable)
 	unreachable := l.silent() || noRoute || failsBothPlanes || reportedDown
 	alive := n.Contact == facts.Answers || n.Contact == facts.NotContacted && n.Alive

@@ -2,14 +2,12 @@ package rules
 
 import (
 	"net/netip"
-	"strings"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis/facts"
-	"github.com/overlayd/overlayd/dataplane/probe"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
@@ -96,27 +94,21 @@ func TestPeerSymptoms(t *testing.T) {
 	)
 }
 
-func TestPathWithoutAnswerIsNotPassedAsHealthy(t *testing.T) {
-	const undecided = "whether VXLAN reaches h2"
-	for name, c := range map[string]struct {
-		back      int
-		confirmed time.Duration // after the start of the test
-		state     string
-		noted     bool
-	}{
-		"the probes still wait":     {0, -time.Minute, "reachable", true},
-		"the test came back":        {3, -time.Minute, "reachable", false},
-		"a node that knows no test": {0, time.Second, "reachable", false},
-		"the probes have given up":  {0, -time.Minute, "lost", false},
-	} {
-		s := withPeer(flannelHost())
-		path := &s.Daemon.Paths[0]
-		path.Tests = []pathmtu.TestResult{{Shape: probe.ShapePlain, Sent: 3, Back: c.back}}
-		path.LearnedAt = s.Tested.Add(c.confirmed)
-		path.Candidates[0].State = c.state
-		notes := strings.Join(Diagnose(s).Notes, "\n")
-		if strings.Contains(notes, undecided) != c.noted {
-			t.Errorf("%s: want a note: %v; got %q", name, c.noted, notes)
+func TestPeerThatFailsTheTest(t *testing.T) {
+	failed := func(confirmed time.Duration, state string, contact facts.Contact) func(snap) {
+		return func(s snap) {
+			d := withPeer(s).Daemon
+			d.Nodes[other] = facts.Node{Name: "h2", Alive: true, Contact: contact}
+			d.Paths[0].Tests = []pathmtu.TestResult{{Sent: 3}}
+			d.Paths[0].LearnedAt, d.Paths[0].Candidates[0].State = s.Tested.Add(confirmed), state
 		}
 	}
+	const before, during = -time.Minute, time.Second
+	check(t,
+		row{"the probes still wait", failed(before, "reachable", facts.Answers), "risk peer_silent", "h2|have not timed out"},
+		row{"the probes have timed out", failed(before, "lost", facts.Answers), "loss vxlan_port", ""},
+		row{"a probe has come back", failed(during, "reachable", facts.Answers), "", ""},
+		row{"no request gets an answer either", failed(before, "reachable", facts.Hangs), "loss node_down", "hangs"},
+		row{"a line too slow for tests and requests", failed(during, "reachable", facts.Hangs), "", ""},
+	)
 }
