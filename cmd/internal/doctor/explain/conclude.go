@@ -55,7 +55,11 @@ func (e *evidence) conclude(out *overlaydv1.ExplainResponse) {
 		return
 	}
 	all := e.conclusions(out, loss)
-	e.draw(out, all[slices.IndexFunc(all, func(c conclusion) bool { return c.when })])
+	c := all[slices.IndexFunc(all, func(c conclusion) bool { return c.when })]
+	e.draw(out, c)
+	if c.unchecked != "" {
+		out.Unchecked = append(out.Unchecked, c.unchecked)
+	}
 }
 
 // conclusion is a row of the table that says how a real packet ends the explanation. Without step and unseen, the predicted steps stay.
@@ -86,6 +90,8 @@ func (e *evidence) conclusions(out *overlaydv1.ExplainResponse, loss *overlaydv1
 		replyDoomed      = dropPredicted && predicted.GetReply()
 		hostMayReply     = out.Outcome == api.OutcomeUnknown && cause.HasCheck(predicted, cause.CheckPass)
 		silentPeer       = stillSilent(predicted)
+		taken            = oneWay && delivered && !replyDoomed && !failedHere
+		hasDoubts        = slices.ContainsFunc(out.Steps, func(s *overlaydv1.Step) bool { return s.Outcome == api.OutcomeUnknown })
 	)
 	return []conclusion{
 		{when: loss != nil, step: loss, cuts: true},
@@ -99,7 +105,8 @@ func (e *evidence) conclusions(out *overlaydv1.ExplainResponse, loss *overlaydv1
 		{when: answered, step: verdict.Passes(cause.CheckSend, "a real one got its reply", "")},
 
 		// Without a reply, only a delivered datagram contradicts a predicted drop.
-		{when: oneWay && delivered && !replyDoomed && !failedHere, step: far},
+		{when: taken && hasDoubts, step: far, unchecked: "a reply, because none was seen, and a step that is unknown may stop it"},
+		{when: taken, step: far},
 		{when: dropPredicted},
 
 		// The connection fails, although no drop was predicted or located.
@@ -122,9 +129,6 @@ func (e *evidence) conclusions(out *overlaydv1.ExplainResponse, loss *overlaydv1
 
 // draw applies a conclusion. A predicted drop that the packet has passed becomes a warning.
 func (e *evidence) draw(out *overlaydv1.ExplainResponse, c conclusion) {
-	if c.unchecked != "" {
-		out.Unchecked = append(out.Unchecked, c.unchecked)
-	}
 	last, predicted := c.step, verdict.Last(out.Steps)
 	if c.unseen.Found() {
 		last = lastSeen(out, c.unseen)

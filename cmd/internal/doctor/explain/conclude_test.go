@@ -138,6 +138,19 @@ func TestConcludeDoomedReply(t *testing.T) {
 	}
 }
 
+// A delivered datagram settles no doubt about its reply.
+func TestConcludeDoubtedReply(t *testing.T) {
+	for _, replied := range []bool{false, true} {
+		far := &peerv1.WatchResponse{Arrived: true, Fate: verdict.Passes("deliver", "takes a real one", "")}
+		doubt := verdict.Unknown(cause.StepNotFollowed, cause.Args{"what": "a routing rule"})
+		out := &overlaydv1.ExplainResponse{Outcome: "unknown", Steps: verdict.At("h2", "container db", doubt)}
+		(&evidence{udp: true, near: trace.Fate{Answered: replied, End: verdict.Passes("send", "", "")}, far: far}).conclude(out)
+		if said := verdict.Of(out, ""); out.Outcome != "passes" || strings.Contains(said, "Not checked: a reply") == replied {
+			t.Errorf("replied is %v: %s: %s", replied, out.Outcome, said)
+		}
+	}
+}
+
 // TestConcludeReworded requires the same conclusions from other sentences.
 func TestConcludeReworded(t *testing.T) {
 	cause.Reworded(func() {
