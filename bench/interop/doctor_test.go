@@ -312,3 +312,23 @@ func crowd(t *testing.T, m *member) (leave func()) {
 	})
 	return func() { shell(t, m.host, "ip link del crowd") }
 }
+
+// A container that is alone on its network still has a gateway to check.
+func TestDoctorWrongGatewayMAC(t *testing.T) {
+	linktest.Need(t, "ip")
+	hosts, _ := members(t, lab.IPv4, 1, nil)
+	join(t, hosts, 1)
+	h := hosts[0]
+	h.ctl("network", "create", network, "--subnet", "10.42.0.0/24", "--subnet", "fd42::/64")
+	container := attach(t, hosts)[0]
+	for _, family := range []string{"-4", "-6"} {
+		gateway := "$(ip " + family + " route show default | cut -d' ' -f3) dev eth0"
+		shell(t, container, "ip neigh replace "+gateway+" lladdr 02:00:00:00:00:99 nud permanent")
+		settled(t, "the finding for "+family, func() (bool, string) {
+			found, _ := h.doctor()
+			return len(found) == 1 && strings.Contains(found[0].Problem, "its gateway: sends it to the MAC address 02:"), fmt.Sprint(found)
+		})
+		shell(t, container, "ip neigh del "+gateway)
+		h.sound()
+	}
+}

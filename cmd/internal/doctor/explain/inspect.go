@@ -83,14 +83,18 @@ func (x *Explainer) Inspect(ctx context.Context) (out []*overlaydv1.Finding) {
 
 func byTitle(a, b *statev1.Endpoint) int { return strings.Compare(convert.Title(a), convert.Title(b)) }
 
-// inspect returns the first step inside a container that stops a packet to or from one of the others, or nil. Its Place names the packet.
+// inspect returns the first step inside a container that stops a packet to its gateway, or to or from one of the others. It returns nil
+// if there is none. The step's Place names the packet.
 func (x *Explainer) inspect(host Host, e *statev1.Endpoint, others []*statev1.Endpoint) *overlaydv1.Step {
 	network, id, ok := x.Directory.InVTEP(e)
 	others = slices.DeleteFunc(slices.Clone(others), func(o *statev1.Endpoint) bool { return o.Id == e.Id })
-	if !ok || len(others) == 0 {
+	if !ok {
 		return nil
 	}
 	in := &inspection{host: host, network: network, id: id, endpoint: e, others: others}
+	if s := in.gatewayFault(); s != nil || len(others) == 0 {
+		return s
+	}
 	// A packet to any port shows whether the interface works, and which servers listen.
 	a, s := in.arrive(others[0], 1)
 	if s == nil || cause.HasCheck(s, cause.CheckInterface, cause.CheckAddress) {
@@ -148,6 +152,25 @@ func (in *inspection) sendingFault() *overlaydv1.Step {
 			steps = append(steps, duplicate(d, p.Dst))
 		}
 		if s := verdict.Last(verdict.At("", "a packet to "+convert.Title(o), steps...)); s.Outcome == api.OutcomeDrops {
+			return s
+		}
+	}
+	return nil
+}
+
+// offLink has a documentation address of each family. The route to it stands for the default route.
+var offLink = []netip.Addr{netip.MustParseAddr("203.0.113.254"), netip.MustParseAddr("2001:db8:ffff::1")}
+
+// gatewayFault returns the step for a static neighbour entry that sends the gateway's packets elsewhere, or nil. No other drop counts,
+// because a container need not reach the outside, and the kernel renews a stale entry.
+func (in *inspection) gatewayFault() *overlaydv1.Step {
+	for _, to := range offLink {
+		p := vtep.Packet{Dst: to, Protocol: header.ProtoICMP}
+		d, err := in.host.Depart(in.network, in.id, p)
+		if err != nil || d.Container.Lost != nil || !d.Way.Stated {
+			continue
+		}
+		if s := verdict.Last(verdict.At("", "a packet to its gateway", leave(d, p)...)); verdict.Is(s, cause.StepStaleNeighbor) {
 			return s
 		}
 	}
