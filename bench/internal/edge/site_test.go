@@ -35,7 +35,8 @@ func newInternet(t *testing.T) *internet {
 	w := &internet{Host: rig.Boot(t, rig.Spec{Name: "internet", Dir: rig.MemoryDir(t)}), t: t}
 	w.Sh("sysctl -qw net.ipv6.conf.{all.forwarding=1,default.accept_dad=0} net.ipv4.{ip_forward=1,conf.{all,default}.send_redirects=0}")
 	w.AddSwitch()
-	w.Sh("ip address add %s/64 dev switch; ip route add blackhole default; ip -6 route add blackhole default", gateway6)
+	// Without nodad, the address is tentative until a kernel worker has run, also with accept_dad=0. A bind fails meanwhile.
+	w.Sh("ip address add %s/64 dev switch nodad; ip route add blackhole default; ip -6 route add blackhole default", gateway6)
 	for _, address := range []string{rig.Gateway, gateway6} {
 		linktest.Must(t, rig.InNetns(w.Netns(), func() error { return errors.Join(w.serveDNS(address), w.serveSink(address)) }))
 	}
