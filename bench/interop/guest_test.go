@@ -41,12 +41,12 @@ func TestArm64(t *testing.T) {
 	const (
 		tests    = "^TestKernelForwarding$|^TestUplinks$|^TestDoctorAloneConntrack$|^TestTracer|Checks$|^TestSum"
 		packages = "./dataplane/checksum ./vtep/internal/datapath/tables ./cmd/internal/diagnosis/kerneldrops ./bench/interop"
-		// It needs UDP segmentation offload on tun devices, which came with Linux 6.2.
-		needsNewerKernel = "TestVPNDeliveryChecks"
 	)
+	// These need UDP segmentation offload on tun devices, which came with Linux 6.2.
+	needNewerKernel := []string{"TestVPNDeliveryChecks", "TestVPNInnerUDPChecks"}
 	g := newGuest(t, "arm64")
 	all := g.list("test,e2e", tests, packages)
-	g.run(slices.DeleteFunc(all, func(x guestTest) bool { return x.Name == needsNewerKernel }))
+	g.run(slices.DeleteFunc(all, func(x guestTest) bool { return slices.Contains(needNewerKernel, x.Name) }))
 }
 
 // guest is a virtual machine that has yet to boot.
