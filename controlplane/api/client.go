@@ -252,7 +252,8 @@ func Message(err error) string {
 		return dial.Error()
 	}
 	if connectionLost(err) {
-		return "overlayd stopped before it answered: " +
+		// A running daemon closes the connection too, at the deadlines in limits.go. The client cannot tell which has happened.
+		return "the connection closed before overlayd answered: overlayd has stopped, or the request has timed out on a busy host; " +
 			"check whether your request took effect, for instance with `overlayctl endpoint ls`, before you try again"
 	}
 	if ce, ok := errors.AsType[*connect.Error](err); ok {

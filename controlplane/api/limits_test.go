@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -230,6 +231,25 @@ func TestSlowAnswers(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A starved daemon misses its write deadline and closes the connection. It still runs, so the message must allow for that.
+func TestStalledAnswer(t *testing.T) {
+	stalled := func() Cluster {
+		blocked := make(chan struct{})
+		time.AfterFunc(writeTimeout+time.Second, func() { close(blocked) })
+		return slow{blocked: blocked}
+	}
+	virtually(t, stalled, func(t *testing.T, _ *pipes, c overlaydv1connect.ClusterServiceClient) {
+		request := &overlaydv1.GetNodeRequest{Node: "h1"}
+		_, err := c.GetNode(t.Context(), request)
+		if err == nil || !strings.Contains(Message(err), "or the request has timed out") {
+			t.Errorf("the caller is told %v", err)
+		}
+		if _, err := c.GetNode(t.Context(), request); err != nil {
+			t.Errorf("the next request fails: %v", err)
+		}
+	})
 }
 
 func TestJoinMayWaitLongerThanACall(t *testing.T) {
