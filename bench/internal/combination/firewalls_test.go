@@ -330,8 +330,9 @@ func TestDockerPolicy(t *testing.T) {
 		t.Errorf("all works, and doctor prints %q", fixes)
 	}
 
-	s.host.stopDocker()
-	s.host.Sh("iptables -F; iptables -X")
+	s.host.StopDocker()
+	// The daemon restores its jump after a flush, and -X then fails. One transaction leaves no time for that.
+	s.host.Sh("iptables-restore --noflush <<<'*filter\n-F\n-X\nCOMMIT'")
 	s.startDocker()
 	s.host.Sh("%s", operator)
 	s.check("after a flush and a restart of Docker", needed, closed)

@@ -242,7 +242,7 @@ type docker struct {
 func (*docker) programs() []string                  { return []string{"dockerd", "docker", "iptables", "busybox"} }
 func (r *docker) netns(c container) (string, error) { return r.netnsOf("docker", c.name) }
 func (r *docker) restartContainers()                { r.each("restart") }
-func (r *docker) restartEngine()                    { r.host.stopDocker(); r.boot() }
+func (r *docker) restartEngine()                    { r.host.StopDocker(); r.boot() }
 
 func (r *docker) traits() traits {
 	return traits{overlay: !r.bridge, creates: r.creates, dockerNAT: true, hostAddresses: true, resolver: netip.MustParseAddr("127.0.0.11")}

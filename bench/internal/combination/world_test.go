@@ -74,14 +74,6 @@ func (m *machine) startDaemon() {
 	m.daemon = daemon
 }
 
-// stopDocker ends the engine in order.
-func (m *machine) stopDocker() {
-	m.t.Helper()
-	pid := m.Sh("cat /run/docker.pid")
-	m.Sh("kill %s", pid)
-	m.Until("test ! -e /proc/%s", pid)
-}
-
 // world is a LAN with a cluster of two hosts.
 type world struct {
 	t          testing.TB

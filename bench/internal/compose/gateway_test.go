@@ -199,8 +199,7 @@ func (g gatewayBed) restartJobs(containers, rounds int) {
 		g.wantNoLeak(when)
 	}
 	for range rounds {
-		g.Sh("kill $(cat /run/docker.pid)")
-		g.Until("! pgrep -x dockerd")
+		g.StopDocker()
 		g.StartDocker("")
 		allHaveSent("after a restart of the engine")
 

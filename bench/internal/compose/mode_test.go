@@ -269,8 +269,8 @@ func outlastsRestarts(t *testing.T, s site) {
 	used.startDaemon()
 	works("a restart of the daemon")
 
-	used.Sh("docker rm --force blog; kill $(cat /run/docker.pid)")
-	used.Until("! pgrep -x dockerd")
+	used.Sh("docker rm --force blog")
+	used.StopDocker()
 	used.StartDocker("")
 	works("a restart of the engine")
 

@@ -4,6 +4,8 @@ import (
 	_ "embed"
 	"fmt"
 	"os/exec"
+	"regexp"
+	"strings"
 
 	"github.com/overlayd/overlayd/bench/internal/programtest"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
@@ -18,6 +20,22 @@ func (h *Host) StartDocker(prefix string) {
 	linktest.Need(h.t, "dockerd", "docker", "iptables")
 	linktest.Must(h.t, h.Spawn("DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1 %s dockerd", prefix)) // there is no registry to ask
 	h.Until("docker version")
+}
+
+// StopDocker shuts dockerd down with SIGTERM, and waits until the process has exited.
+func (h *Host) StopDocker() {
+	h.t.Helper()
+	pid := h.Sh("cat /run/docker.pid")
+	h.Sh("kill %s", pid)
+	h.Until("test ! -e /proc/%s", pid)
+}
+
+// lostSwarmPeers returns the first lines of dockerd's log in which its gossip marks a node as failed, or a heartbeat to a manager
+// fails. Docker may then remove tasks from its load balancers, and the messages about that fill the end of the log.
+func lostSwarmPeers(log string) string {
+	const most = 5
+	lost := regexp.MustCompile(`(?m)^.*(memberlist: Marking \w+ as failed|heartbeat to manager .* failed).*$`)
+	return strings.Join(lost.FindAllString(log, most), "\n")
 }
 
 // imagePrograms has a file that each image is made of.

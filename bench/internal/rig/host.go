@@ -61,7 +61,13 @@ func Boot(t testing.TB, spec Spec) *Host {
 	h := New(t, spec)
 	t.Cleanup(func() {
 		h.PowerOff()
-		if tail := h.LogTail(); t.Failed() && tail != "" {
+		if !t.Failed() {
+			return
+		}
+		if lost := lostSwarmPeers(h.readLog(systemLog)); lost != "" {
+			t.Logf("dockerd on %s lost contact with a node, which a power-off or an overloaded machine can cause:\n%s", h.Name, lost)
+		}
+		if tail := h.LogTail(); tail != "" {
 			t.Logf("the logs of %s end with:\n%s", h.Name, tail)
 		}
 	})
