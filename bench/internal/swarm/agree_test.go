@@ -40,14 +40,13 @@ func (s *swarm) deploy() {
 func (s *swarm) agree(others ...string) {
 	s.t.Helper()
 	overdue := time.Now().Add(rig.Patience() / 3)
-	restarted := false // at most once, so that a lasting fault still fails the test
 	rig.Await(s.t, "both lists of nodes to agree", func() error {
 		out, err := s.managers()[0].Try("docker node ls --format '{{.Hostname}} {{if .ManagerStatus}}manager{{else}}worker{{end}}'")
 		states, _ := s.managers()[0].Try("docker node ls --format '{{.Hostname}} {{.Status}}'")
 		for _, h := range s.hosts {
 			if !strings.Contains(states, h.Name+" Ready") {
-				if !restarted && time.Now().After(overdue) {
-					restarted = s.restartStuckEngine(h)
+				if h.returning && time.Now().After(overdue) {
+					s.restartStuckEngine(h)
 				}
 				return fmt.Errorf("%s runs, and the Swarm has\n%s", h.Name, states)
 			}
@@ -57,23 +56,26 @@ func (s *swarm) agree(others ...string) {
 		}
 		return err
 	})
+	for _, h := range s.hosts {
+		h.returning = false
+	}
 }
 
-// restartStuckEngine restarts a dockerd that has registered with the Swarm and is still listed as down. It reports whether it did.
+// restartStuckEngine restarts the dockerd of a rebooted host that has registered with the Swarm and is still listed as down. It does so
+// once for each boot, so that a lasting fault still fails the test.
 //
 // That is a race in the Swarm's leader, in which no network driver has a part. A node registers again after a reboot, and its old
 // session expires while the leader writes the state ready. The leader then writes down, and only the next registration corrects that.
-func (s *swarm) restartStuckEngine(h *host) bool {
+func (s *swarm) restartStuckEngine(h *host) {
 	local, _ := h.Try("docker info -f '{{.Swarm.LocalNodeState}}'") // an error differs from the wanted text
 	listed, _ := s.managers()[0].Try("docker node inspect -f '{{.Status.State}}: {{.Status.Message}}' %s", h.Name)
 	if local != "active" || !strings.HasPrefix(listed, "down: heartbeat failure") {
-		return false
+		return
 	}
 	s.t.Logf("restarting dockerd on %s, which has registered and is listed as %q", h.Name, listed)
-	h.Sh("kill $(cat /run/docker.pid)")
-	h.Until("test ! -e /run/docker.pid")
+	h.StopDocker()
 	h.StartDocker(s.enginePrefix)
-	return true
+	h.returning = false
 }
 
 func (s *swarm) hasNodes(h *host, want []string) error {

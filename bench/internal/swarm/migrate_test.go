@@ -111,7 +111,11 @@ func TestMigrate(t *testing.T) {
 	h.Until(request)
 	s.redeployChangesNothing("edge")
 
-	s.migration(h, "--yes --rollback", "1", "Created the network edge.", "create it again", "has left edge-overlayd on overlayd")
+	code, outcome := "1", "has left edge-overlayd on overlayd"
+	if h.engineOlderThan(24, 0, 7) { // there a container can leave the network on which it was created
+		code, outcome = "0", "The services are back on Docker's overlay."
+	}
+	s.migration(h, "--yes --rollback", code, "Created the network edge.", "create it again", outcome)
 	h.Sh(request)
 	h.Sh("docker service inspect -f '{{.Spec.Labels}}' shop_web | grep -F 'traefik.docker.network:edge]'")
 }

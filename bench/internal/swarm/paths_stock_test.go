@@ -51,12 +51,8 @@ networks:
 `
 
 // checkIntervals returns the rest of the health check. From Docker 25 on, the checks can end with the first that passes.
-func checkIntervals(t *testing.T, engineVersion string) string {
-	var major int
-	if _, err := fmt.Sscanf(engineVersion, "%d.", &major); err != nil {
-		t.Fatalf("the version of Docker is %q: %v", engineVersion, err)
-	}
-	if major < 25 {
+func checkIntervals(h *host) string {
+	if h.engineOlderThan(25, 0, 0) {
 		return "interval: 12s"
 	}
 	return "start_interval: 2s, interval: 1h"
@@ -164,7 +160,7 @@ func TestDockersPaths(t *testing.T) {
 	rig.Sh(t, "nft '%s'", silentHop)
 	defer rig.Sh(t, "nft delete table bridge hop")
 	s.join(h2)
-	s.write("paths.yaml", fmt.Sprintf(pathsFile, checkIntervals(t, h1.Sh("docker version --format {{.Server.Version}}"))))
+	s.write("paths.yaml", fmt.Sprintf(pathsFile, checkIntervals(h1)))
 	s.deployStack("paths")
 	s.converged()
 	for _, p := range dockersPaths() {

@@ -73,9 +73,22 @@ type host struct {
 	manager bool
 	drained bool
 	joined  string // the address that `docker swarm join` has got since the last boot
+
+	returning bool // it has rebooted, and the lists of nodes have not agreed since
 }
 
 func (h *host) address() string { return fmt.Sprint("192.0.2.", h.number) }
+
+// engineOlderThan compares the version of the host's dockerd with a major, minor and patch number.
+func (h *host) engineOlderThan(version ...int) bool {
+	h.t.Helper()
+	text := h.Sh("docker version --format {{.Server.Version}}")
+	var major, minor, patch int
+	if _, err := fmt.Sscanf(text, "%d.%d.%d", &major, &minor, &patch); err != nil {
+		h.t.Fatalf("the version of Docker is %q: %v", text, err)
+	}
+	return slices.Compare([]int{major, minor, patch}, version) < 0
+}
 
 // newSwarm returns a Swarm of one manager, whose overlayd is in no cluster yet.
 func newSwarm(t *testing.T, options ...func(*swarm)) *swarm {
@@ -133,6 +146,7 @@ func (s *swarm) startServices(h *host) {
 // powerOn boots a host that has been off.
 func (s *swarm) powerOn(h *host) {
 	linktest.Must(s.t, h.PowerOn())
+	h.returning = true
 	s.start(h)
 }
 
