@@ -253,7 +253,8 @@ func Message(err error) string {
 	}
 	if connectionLost(err) {
 		// A running daemon closes the connection too, at the deadlines in limits.go. The client cannot tell which has happened.
-		return "the connection closed before overlayd answered: overlayd has stopped, or the request has timed out on a busy host; " +
+		// Scripts may match the first five words, which 0.6.0 printed.
+		return "overlayd stopped before it answered, or the request has timed out on a busy host: " +
 			"check whether your request took effect, for instance with `overlayctl endpoint ls`, before you try again"
 	}
 	if ce, ok := errors.AsType[*connect.Error](err); ok {

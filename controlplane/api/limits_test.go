@@ -243,7 +243,7 @@ func TestStalledAnswer(t *testing.T) {
 	virtually(t, stalled, func(t *testing.T, _ *pipes, c overlaydv1connect.ClusterServiceClient) {
 		request := &overlaydv1.GetNodeRequest{Node: "h1"}
 		_, err := c.GetNode(t.Context(), request)
-		if err == nil || !strings.Contains(Message(err), "or the request has timed out") {
+		if err == nil || !strings.Contains(Message(err), "overlayd stopped before it answered, or the request has timed out") {
 			t.Errorf("the caller is told %v", err)
 		}
 		if _, err := c.GetNode(t.Context(), request); err != nil {
