@@ -38,38 +38,57 @@ func (n *Node) Raft(ctx context.Context) (RaftStatus, error) {
 		return RaftStatus{}, err
 	}
 	answers := m.askRaft(ctx)
-	var best *peerv1.GetRaftResponse
-	var errs []error
-	better := func(a, b *peerv1.GetRaftResponse) bool {
-		if (a.Leader != "") != (b.Leader != "") {
-			return a.Leader != ""
-		}
-		return cmp.Or(cmp.Compare(a.Index, b.Index), cmp.Compare(len(a.Servers), len(b.Servers))) > 0
-	}
-	for _, a := range answers {
-		switch {
-		case a.Err != nil:
-			errs = append(errs, a.Err)
-		case best == nil || better(a.Value, best):
-			best = a.Value
-		}
-	}
-	if best == nil {
-		return RaftStatus{}, cmp.Or(errors.Join(errs...), errors.New("no other manager is known"))
+	best, err := newestView(answers)
+	if err != nil {
+		return RaftStatus{}, err
 	}
 	if own := answers[m.self.ID].Value; own != nil && m.split.Split() {
 		best = own // the other side's leader and index say nothing about this one
 	}
-	out := RaftStatus{Leader: best.Leader, Index: best.Index, Term: best.Term}
-	for _, x := range best.Servers {
+	return raftStatusOf(best, answers), nil
+}
+
+// newestView returns the most recent answer, preferring those that know a leader.
+func newestView(answers map[string]raftAnswer) (*peerv1.GetRaftResponse, error) {
+	newer := func(a, b *peerv1.GetRaftResponse) bool {
+		if (a.Leader != "") != (b.Leader != "") {
+			return a.Leader != ""
+		}
+		return cmp.Or(cmp.Compare(a.Index, b.Index), cmp.Compare(a.Term, b.Term), cmp.Compare(len(a.Servers), len(b.Servers))) > 0
+	}
+	var best *peerv1.GetRaftResponse
+	var errs []error
+	for _, a := range answers {
+		switch {
+		case a.Err != nil:
+			errs = append(errs, a.Err)
+		case best == nil || newer(a.Value, best):
+			best = a.Value
+		}
+	}
+	if best == nil {
+		return nil, cmp.Or(errors.Join(errs...), errors.New("no other manager is known"))
+	}
+	return best, nil
+}
+
+// raftStatusOf completes one manager's view with the other answers. The servers come from the leader if it has answered. A new
+// configuration takes effect there before it is applied, so a follower with the same index may still have the old one.
+func raftStatusOf(view *peerv1.GetRaftResponse, answers map[string]raftAnswer) RaftStatus {
+	servers := view.Servers
+	if leader := answers[view.Leader].Value; leader != nil && leader.Leader == view.Leader {
+		servers = leader.Servers
+	}
+	out := RaftStatus{Leader: view.Leader, Index: view.Index, Term: view.Term}
+	for _, x := range servers {
 		out.Servers = append(out.Servers, RaftServer{
 			ID:      x.Id,
 			Address: x.Address,
 			Voter:   x.Voter,
-			Trouble: troubleOf(x, answers, best.Leader),
+			Trouble: troubleOf(x, answers, view.Leader),
 		})
 	}
-	return out, nil
+	return out
 }
 
 // troubleOf returns why a server does not take part in Raft, according to the answers.
