@@ -183,8 +183,8 @@ func pluginFix(text, folder string, exists bool) string {
 func (s *dockerSetup) inspect(ctx context.Context) (_ *overlaydv1.ClusterStatus, err error) {
 	s.swarm, err = s.docker.Swarm(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("no Docker engine answers on %s: start it and run this as root, or give its socket with --engine: %w",
-			s.engine, err)
+		advice := dockerapi.Advice(err, "start it and run this as root, or give its socket with --engine")
+		return nil, fmt.Errorf("no Docker engine answers on %s: %s: %w", s.engine, advice, err)
 	}
 	res, err := s.api.GetClusterStatus(ctx, &overlaydv1.GetClusterStatusRequest{})
 	if kind, _ := api.Info(err); kind == overlaydv1.ErrorInfo_KIND_NOT_MEMBER {

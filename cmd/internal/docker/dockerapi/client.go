@@ -95,6 +95,15 @@ func IsNotFound(err error) bool {
 	return r.Status == http.StatusNotFound
 }
 
+// Advice says what to do about a request that the engine has not answered. An engine that lets a request time out has accepted the
+// connection, so it runs. ifAbsent is the advice for all other errors.
+func Advice(err error, ifAbsent string) string {
+	if failure, ok := errors.AsType[net.Error](err); ok && failure.Timeout() {
+		return "it runs, but is overloaded or hangs; check the host's load and the log of dockerd, and try again"
+	}
+	return ifAbsent
+}
+
 // Filters returns the query parameter that selects the objects with any of the values for each key.
 func Filters(values map[string][]string) string {
 	b, _ := json.Marshal(values) // strings always encode

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/overlayd/overlayd/controlplane/api"
 )
@@ -46,5 +47,23 @@ func TestEngineHangsUp(t *testing.T) {
 				t.Errorf("the message is %q", api.Message(err))
 			}
 		})
+	}
+}
+
+func TestAdvice(t *testing.T) {
+	socket := filepath.Join(t.TempDir(), "s")
+	engine := Waking(socket)
+	if advice := Advice(engine.Get(t.Context(), "/info", nil), "start it"); advice != "start it" {
+		t.Errorf("without an engine the advice is %q", advice)
+	}
+
+	l, err := net.Listen("unix", socket) // it never answers
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	engine.client.Timeout = 10 * time.Millisecond
+	if advice := Advice(engine.Get(t.Context(), "/info", nil), "start it"); !strings.Contains(advice, "overloaded or hangs") {
+		t.Errorf("for an engine that hangs the advice is %q", advice)
 	}
 }

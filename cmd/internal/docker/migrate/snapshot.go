@@ -131,8 +131,8 @@ func (m *Migration) readEngine(ctx context.Context) (Engine, error) {
 	var info struct{ Swarm Engine }
 	switch err := m.Docker.Get(ctx, "/info", &info); {
 	case err != nil:
-		return Engine{}, fmt.Errorf("the Docker engine does not answer: "+
-			"start it and run this as root, or give its socket with --engine: %w", err)
+		advice := dockerapi.Advice(err, "start it and run this as root, or give its socket with --engine")
+		return Engine{}, fmt.Errorf("the Docker engine does not answer: %s: %w", advice, err)
 	case info.Swarm.LocalNodeState == "locked":
 		return Engine{}, errors.New("this manager of the Swarm is locked: run `docker swarm unlock`")
 	case !info.Swarm.ControlAvailable:

@@ -52,7 +52,8 @@ func install(ctx context.Context, name, socket, driver string, shim []byte) erro
 	case refused:
 		return fmt.Errorf("look for the plugin %s: %w", name, err)
 	case err != nil:
-		return fmt.Errorf("no Docker engine answers on %s: start it, or give its socket with --engine: %w", socket, err)
+		advice := dockerapi.Advice(err, "start it, or give its socket with --engine")
+		return fmt.Errorf("no Docker engine answers on %s: %s: %w", socket, advice, err)
 	case there.Enabled:
 		return nil
 	}

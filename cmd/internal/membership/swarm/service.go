@@ -33,7 +33,8 @@ func (s Service) engine(ctx context.Context) (cluster string, info dockerapi.Swa
 	}
 	info, err = s.Follower.cfg.Engine.Swarm(ctx)
 	if err != nil {
-		return "", info, api.Errorf(api.Unavailable, "", "the Docker engine does not answer: %w: start it", err)
+		advice := dockerapi.Advice(err, "start it")
+		return "", info, api.Errorf(api.Unavailable, "", "the Docker engine does not answer: %w: %s", err, advice)
 	}
 	return cluster, info, nil
 }
