@@ -157,6 +157,20 @@ func (c *Capture) Stats() Stats {
 	return c.stats
 }
 
+// Backlogged reports whether packets wait for the handler. A stopped capture has none.
+func (c *Capture) Backlogged() (bool, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.fd < 0 {
+		return false, nil
+	}
+	nextPacketLen, err := unix.IoctlGetInt(c.fd, unix.SIOCINQ)
+	if err != nil {
+		return false, fmt.Errorf("capture: read the state of the queue: %w", err)
+	}
+	return nextPacketLen > 0, nil
+}
+
 // count accumulates the kernel's counters, which reset on each read.
 func (c *Capture) count() {
 	if c.fd < 0 {

@@ -161,6 +161,27 @@ func TestMissed(t *testing.T) {
 	}
 }
 
+func TestBacklogged(t *testing.T) {
+	ns := loopback(t)
+	hold := make(chan struct{})
+	c, err := Open(ns, "lo", Received, func(*Packet) { <-hold })
+	linktest.Must(t, err)
+	backlogged := func() bool {
+		got, err := c.Backlogged()
+		linktest.Must(t, err)
+		return got
+	}
+	send(t, ns, []byte("the handler holds this"), 0)
+	send(t, ns, []byte("this waits"), 0)
+	linktest.Await(t, "a packet in the queue", backlogged)
+	close(hold)
+	linktest.Await(t, "an empty queue", func() bool { return !backlogged() })
+	linktest.Must(t, c.Stop())
+	if backlogged() {
+		t.Error("a stopped capture has a backlog")
+	}
+}
+
 func TestNoDevice(t *testing.T) {
 	if _, err := Open(loopback(t), "nonesuch0", Both, nil); err == nil {
 		t.Error("a device that does not exist gave no error")

@@ -5,8 +5,8 @@
 //
 // # Concurrency
 //
-// Each Capture has one goroutine, reader, which calls the handler sequentially until Stop. Stats is safe for concurrent
-// use.
+// Each Capture has one goroutine, reader, which calls the handler sequentially until Stop. Stats and Backlogged are safe for
+// concurrent use.
 //
 // Linux only, and needs CAP_NET_RAW in the namespace. The package imports nothing of this module but
 // dataplane/header, for the struct of the virtio-net header.

@@ -96,6 +96,7 @@ func pair(t *testing.T, w *wire, a, b *lab.Host, bulk int64) {
 					n /= 10
 				}
 				transfer(t, a, b, to, n)
+				w.catchUp(t)
 			}
 		})
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/google/gopacket/layers"
 
 	"github.com/overlayd/overlayd/bench/capture"
+	"github.com/overlayd/overlayd/bench/internal/rig"
 	lab "github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/frametest"
@@ -169,6 +170,20 @@ func (w *wire) wantSegments(t *testing.T) {
 		return len(w.seen.joinable) == 2 || w.count > 0, fmt.Sprint(w.seen.joinable)
 	})
 	w.end(t)
+}
+
+// catchUp waits until the queues of the captures are empty. A bulk transfer fills them, and a full queue drops the next packets.
+func (w *wire) catchUp(t *testing.T) {
+	t.Helper()
+	for _, c := range w.captures {
+		rig.Await(t, "the capture to catch up", func() error {
+			backlogged, err := c.Backlogged()
+			if backlogged {
+				return errors.New("packets are queued")
+			}
+			return err
+		})
+	}
 }
 
 // soFar returns the number of frames of a kind seen so far.
