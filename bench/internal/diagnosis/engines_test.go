@@ -57,7 +57,9 @@ const anyCause = "any cause"
 func (h *engineHost) reports(flags string, code int, cause string, words ...string) {
 	h.t.Helper()
 	rig.Await(h.t, "doctor to report "+cause, func() error {
-		h.Sh("%s", h.before)
+		if _, err := h.Try("%s", h.before); err != nil {
+			return err // Podman fails to restart a container that exits just before its signal
+		}
 		out := h.Sh("code=0; overlayctl doctor -o json %s >report.json 2>&1 || code=$?; echo $code; cat report.json", flags)
 		got, text, _ := strings.Cut(out, "\n")
 		type finding struct{ Cause, Problem, Remedy string }
@@ -186,7 +188,7 @@ events_logger = "none"
 
 	h.run("db", "--ip 10.88.0.77", serve)
 	h.restartingClient("", "10.88.0.77")
-	h.Sh("%s rm --force --time 0 app", h.engine)
+	h.Until("%s rm --force --time 0 app", h.engine) // app may exit just before the signal
 	h.Until("overlayctl explain host db:5432")
 
 	unit, err := os.ReadFile("../../../docs/deploy/overlayd.service")
