@@ -149,15 +149,16 @@ func TestPairsFollowIPsecPolicies(t *testing.T) {
 func TestPairsResolveTheirPeer(t *testing.T) {
 	p := newPair(t)
 	hosts := p.startBoth(t, "IPv4")
-	s := p.across(t, 0, 1, every(leisure))
 	bothFast(hosts, func() { p.exchange(t, overlay, 100) })
-	p.enter(t, 0)
 	peer := underlays["IPv4"][1].AsSlice()
 	for range 10 {
+		// No datagram may be in flight here. The kernel drops one whose neighbour entry is deleted between its lookup and its use.
+		p.enter(t, 0)
 		linktest.Must(t, netlink.NeighDel(&netlink.Neigh{LinkIndex: linktest.Device(t, "eth0").Attrs().Index, IP: peer}))
+		s := p.across(t, 0, 1, every(leisure))
 		s.goesOn()
+		s.accounted(func() uint64 { return 0 })
 	}
-	s.accounted(func() uint64 { return 0 })
 }
 
 // A recreated underlay device gets its program again, whatever its index.

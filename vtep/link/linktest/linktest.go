@@ -45,7 +45,7 @@ func Await(t testing.TB, what string, is func() bool) {
 	end := time.Now().Add(Patience)
 	for rest := shortRest; !is(); rest = min(2*rest, longRest) {
 		if time.Now().After(end) {
-			t.Fatalf("no %s within %v", what, Patience)
+			t.Fatalf("timed out after %v waiting for %s", Patience, what)
 		}
 		time.Sleep(rest)
 	}
