@@ -164,11 +164,17 @@ func (c Client) bulkDuring(
 	}
 	_ = pause(ctx, l.Warmup.AsDuration()) // the cause is returned below
 	start, first := snapshot()
-	err := window(ctx)
+	if err := window(ctx); err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	awaitArrival(ctx, start, func() bool {
+		_, now := snapshot()
+		return now.Bytes_acked > first.Bytes_acked
+	})
 	end, last := snapshot()
 	res.Rate = perSecond(8*max(0, float64(last.Bytes_acked)-float64(first.Bytes_acked)), end.Sub(start))
 	res.Sent, res.Lost = uint64(last.Data_segs_out-first.Data_segs_out), uint64(last.Total_retrans-first.Total_retrans)
-	return cmp.Or(context.Cause(ctx), err)
+	return context.Cause(ctx)
 }
 
 func (c Client) datagrams(ctx context.Context, l *overlaydv1.BenchLoad, res *overlaydv1.MeasureResponse) error {

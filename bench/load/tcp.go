@@ -64,7 +64,7 @@ type Receiver struct {
 }
 
 // Transfer holds the totals of all flows in one direction. With Warmup or OnWindow, it is the difference between two
-// snapshots taken Duration apart.
+// snapshots taken Duration apart. If no data arrives in that time, the second waits for some, until 2 s after the first.
 type Transfer struct {
 	Bytes       int64         // received
 	Elapsed     time.Duration // from the start of sending to the last byte

@@ -6,6 +6,23 @@ import (
 	"time"
 )
 
+const (
+	// silentWindow is how long a measurement of bulk TCP lasts if no data arrives. It covers three retransmission timeouts.
+	silentWindow = 2 * time.Second
+	// arrivalPoll is the interval at which such a measurement looks for data.
+	arrivalPoll = 10 * time.Millisecond
+)
+
+// awaitArrival keeps a measurement that began at start open until data has arrived, or until silentWindow has passed. One
+// retransmission timeout, a low rate limit or a busy host can outlast a short measurement. The path is then slow, and not dead.
+func awaitArrival(ctx context.Context, start time.Time, arrived func() bool) {
+	for !arrived() && time.Since(start) < silentWindow {
+		if pause(ctx, arrivalPoll) != nil {
+			return
+		}
+	}
+}
+
 // metered reports whether the result covers only a measurement window.
 func (c TCPConfig) metered() bool { return c.Bytes == 0 && (c.Warmup > 0 || c.OnWindow != nil) }
 
@@ -29,6 +46,7 @@ func (b *bulk) meter(ctx context.Context) TCPResult {
 	}
 	start, before := time.Now(), b.snapshot()
 	_ = pause(ctx, b.config.Duration) // the caller checks ctx
+	awaitArrival(ctx, start, func() bool { return b.receivedSince(before) })
 	elapsed, after := time.Since(start), b.snapshot()
 	if b.config.OnWindow != nil {
 		b.config.OnWindow(false)
@@ -37,6 +55,13 @@ func (b *bulk) meter(ctx context.Context) TCPResult {
 		Forward: after.Forward.since(before.Forward, elapsed),
 		Reverse: after.Reverse.since(before.Reverse, elapsed),
 	}
+}
+
+// receivedSince reports whether data has arrived in each direction of the transfer since a snapshot.
+func (b *bulk) receivedSince(before TCPResult) bool {
+	forward := b.config.Direction == Reverse || b.forward.bytes.Load() > before.Forward.Bytes
+	reverse := b.config.Direction == Forward || b.reverse.bytes.Load() > before.Reverse.Bytes
+	return forward && reverse
 }
 
 // snapshot reads the counters of the running flows.
