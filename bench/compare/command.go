@@ -275,7 +275,9 @@ func (s *settings) run(ctx context.Context, cmd *cobra.Command, measure func(con
 	html := func(w io.Writer) error { return r.HTML(w, nil) }
 	err = errors.Join(err, data.write(r.Encode), page.write(html), sheet.write(r.CSV), r.Print(cmd.OutOrStdout()))
 	if n := len(r.Failures); n > 0 {
-		err = errors.Join(err, fmt.Errorf("%d measurements failed; see \"Not measured\" in the output", n))
+		first := r.Failures[0]
+		err = errors.Join(err, fmt.Errorf("%d measurements failed; see \"Not measured\" in the output. The first was %s on %s: %s",
+			n, first.Workload, first.Contender, printable.Line(first.Error)))
 	}
 	if missed, all := r.Missed(); s.check && missed > 0 {
 		err = errors.Join(err, fmt.Errorf("%d of %d floors and limits were missed or not measured; see \"Floors and limits\" in the output",
