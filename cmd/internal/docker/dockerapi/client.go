@@ -21,6 +21,9 @@ const (
 	maxResponse = 64 << 20
 )
 
+// errStopped takes the place of a connection that would start a socket-activated engine.
+var errStopped = errors.New("the engine is stopped")
+
 // Client is the API of a Docker engine.
 type Client struct{ client *http.Client }
 
@@ -39,7 +42,7 @@ func newClient(socket string, stopped func() bool) Client {
 	return Client{&http.Client{Timeout: engineTime, Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			if stopped() {
-				return nil, errors.New("the engine is stopped")
+				return nil, errStopped
 			}
 			return new(net.Dialer).DialContext(ctx, "unix", socket)
 		},
@@ -95,13 +98,17 @@ func IsNotFound(err error) bool {
 	return r.Status == http.StatusNotFound
 }
 
-// Advice says what to do about a request that the engine has not answered. An engine that lets a request time out has accepted the
-// connection, so it runs. ifAbsent is the advice for all other errors.
+// Advice says what to do about a failed request. ifAbsent is the advice if there was no connection. An engine that has accepted
+// the connection runs, whatever came after.
 func Advice(err error, ifAbsent string) string {
+	operation, isOperation := errors.AsType[*net.OpError](err)
+	if errors.Is(err, errStopped) || isOperation && operation.Op == "dial" {
+		return ifAbsent
+	}
 	if failure, ok := errors.AsType[net.Error](err); ok && failure.Timeout() {
 		return "it runs, but is overloaded or hangs; check the host's load and the log of dockerd, and try again"
 	}
-	return ifAbsent
+	return "it accepts connections, but the request failed; check the log of dockerd"
 }
 
 // Filters returns the query parameter that selects the objects with any of the values for each key.

@@ -51,19 +51,36 @@ func TestEngineHangsUp(t *testing.T) {
 }
 
 func TestAdvice(t *testing.T) {
-	socket := filepath.Join(t.TempDir(), "s")
-	engine := Waking(socket)
-	if advice := Advice(engine.Get(t.Context(), "/info", nil), "start it"); advice != "start it" {
-		t.Errorf("without an engine the advice is %q", advice)
-	}
-
-	l, err := net.Listen("unix", socket) // it never answers
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	engine.client.Timeout = 10 * time.Millisecond
-	if advice := Advice(engine.Get(t.Context(), "/info", nil), "start it"); !strings.Contains(advice, "overloaded or hangs") {
-		t.Errorf("for an engine that hangs the advice is %q", advice)
+	const absent, hangs, fails = "start it", "overloaded or hangs", "the request failed"
+	for _, c := range []struct {
+		name    string
+		handler http.HandlerFunc // nil: there is no socket
+		stopped bool
+		want    string
+	}{
+		{name: "no socket", want: absent},
+		{name: "stopped behind its socket", handler: http.NotFound, stopped: true, want: absent},
+		{name: "silent", handler: func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, want: hangs},
+		{name: "refuses", handler: http.NotFound, want: fails},
+		{name: "hangs up", handler: func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, want: fails},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			socket := filepath.Join(t.TempDir(), "s")
+			if c.handler != nil {
+				l, err := net.Listen("unix", socket)
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer l.Close()
+				go http.Serve(l, c.handler)
+			}
+			engine := newClient(socket, func() bool { return c.stopped })
+			if c.want == hangs {
+				engine.client.Timeout = 10 * time.Millisecond
+			}
+			if advice := Advice(engine.Get(t.Context(), "/info", nil), absent); !strings.Contains(advice, c.want) {
+				t.Errorf("the advice is %q, want %q", advice, c.want)
+			}
+		})
 	}
 }
