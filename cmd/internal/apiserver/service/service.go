@@ -145,7 +145,7 @@ func (s *Service) mayLeave(ctx context.Context, self string, req *overlaydv1.Lea
 	case isManager && len(managers) == 0:
 		return lastManagerError(workers, endpoints)
 	case isManager && req.Force:
-		return s.mayAbandon(ctx, self, len(managers))
+		return mayAbandon(s.raft(ctx, freshTime).Servers, self, len(managers))
 	case req.Force || endpoints == 0:
 		return nil // the leader checks whether the quorum survives
 	}
@@ -191,13 +191,16 @@ func (s *Service) countAlive(ids []string) (n int) {
 
 // mayAbandon rejects a forced leave if the remaining managers would have no quorum. This node might then hold the only
 // copy of the state.
-func (s *Service) mayAbandon(ctx context.Context, self string, managers int) error {
-	voters, work := 0, 0
-	for _, x := range s.raft(ctx, freshTime).Servers {
+func mayAbandon(servers []controlplane.RaftServer, self string, managers int) error {
+	voters, work, catchingUp := 0, 0, 0
+	for _, x := range servers {
 		switch {
 		case x.ID == self && !x.Voter:
 			return nil // a non-voter does not count towards the quorum
-		case x.ID == self || !x.Voter:
+		case x.ID == self:
+		case !x.Voter && x.Trouble == "":
+			catchingUp++
+		case !x.Voter:
 		case x.Trouble == "":
 			voters, work = voters+1, work+1
 		default:
@@ -211,12 +214,17 @@ func (s *Service) mayAbandon(ctx context.Context, self string, managers int) err
 	if work >= need {
 		return nil
 	}
+	notCounted := ""
+	if catchingUp > 0 {
+		notCounted = fmt.Sprintf("That leaves out %s that %s not vote yet: `overlayctl cluster status` shows when that changes. ",
+			count(catchingUp, "reachable manager"), plural(catchingUp, "does", "do"))
+	}
 	return api.Errorf(api.Refused, "",
 		"of the %s that would be left, %d can be reached, and changes need %d: "+
 			"without this one the cluster stands still, and if the others are lost for good, so are its networks, authority and tokens. "+
-			"Repair the others first, or make this one the only manager with `overlayctl cluster recover`. "+
+			"%sRepair the others first, or make this one the only manager with `overlayctl cluster recover`. "+
 			"To give all of that up, save it with `overlayctl backup FILE` and use --destroy-cluster",
-		count(voters, "manager"), work, need)
+		count(voters, "manager"), work, need, notCounted)
 }
 
 // count formats a count with its noun.
